@@ -17,6 +17,7 @@ COMMAND_GROUPS = (
         ),
     ),
     ("override", ("drain", "force-up", "force-down", "clear", "undrain", "pause", "resume")),
+    ("plan downtime", ("maintenance",)),
     ("manage records", ("approve", "drop", "release", "sync", "learn")),
     ("other", ("ack", "reload", "raft", "config", "pki", "completion")),
 )

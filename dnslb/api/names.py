@@ -7,6 +7,7 @@ from dnslb.api.codec import from_time
 from dnslb.api.server_names import server_labels, server_of
 from dnslb.api.servers import SHOWN_STATES, ServerUse, shown_state, summarize_server
 from dnslb.api.text import join_limited
+from dnslb.api.window_text import describe_maintenance
 
 if TYPE_CHECKING:
     from dnslb.api import messages
@@ -41,6 +42,7 @@ def summarize_name(
         "published_servers": servers,
         "certificate": certificate,
         "labels": fields.get("labels", {}),
+        "maintenance": fields.get("maintenance"),
         "note": "; ".join(_notes(fields, uses, own_servers)),
     }
 
@@ -65,6 +67,8 @@ def _notes(
     published = fields["published"]
     if published is not None and set(published) != set(fields["desired"]):
         notes.insert(0, "DNS not in sync")
+    if window := fields.get("maintenance"):
+        notes.insert(0 if window["active"] else len(notes), describe_maintenance(window))
     return notes
 
 

@@ -20,18 +20,41 @@ _SHOWN_MAX = 3
 
 
 def client_impact(status: ControllerStatus, failed_in_dns: messages.DeadInDns) -> messages.Impact:
-    """Return the impact on clients; ``failed_in_dns`` has the failed addresses that DNS returns."""
+    """Return the impact on clients; ``failed_in_dns`` has the failed addresses that DNS returns.
+
+    Planned downtime is mentioned last, and does not count for the level.
+    """
     if any(awaits_upgrade(alert.kind, alert.severity) for alert in status.attention):
         sentence = "not known to this member until the upgrade is complete"
         return {"level": "possible", "sentence": sentence}
+    planned = [*_describe_planned_downtime(status)]
     if effects := [*_describe_certain_effects(status, failed_in_dns)]:
-        return {"level": "affected", "sentence": f"clients are affected: {'; '.join(effects)}"}
+        text = f"clients are affected: {'; '.join([*effects, *planned])}"
+        return {"level": "affected", "sentence": text}
     if possible_effect := next(_describe_possible_effects(status), None):
-        return {"level": "possible", "sentence": f"clients may be affected: {possible_effect}"}
+        text = f"clients may be affected: {'; '.join([possible_effect, *planned])}"
+        return {"level": "possible", "sentence": text}
     text = "none known: no address in DNS fails a check"
+    if planned:
+        text = f"none known, apart from {planned[0]}"
     if any(map(_may_stop_failover, status.attention)):
         text += ", but a server that fails now may not be withdrawn"
     return {"level": "none", "sentence": text}
+
+
+def _has_planned_failure(lb: LoadBalancerView) -> bool:
+    """Return whether a name in maintenance is down, wholly or for some of its clients."""
+    if lb.maintenance is None or lb.is_new:
+        return False
+    keeps_failed_address = not lb.down_since.keys().isdisjoint(lb.desired)
+    return bool(lb.state == "down" or lb.ipv4_loss or lb.has_lost_ipv6 or keeps_failed_address)
+
+
+def _describe_planned_downtime(status: ControllerStatus) -> Iterator[str]:
+    if lbs := [*filter(_has_planned_failure, status.loadbalancers.values())]:
+        subject = _names_with_verb([lb.name for lb in lbs], "is", "are")
+        extent = "down" if all(lb.state == "down" for lb in lbs) else "at least partly down"
+        yield f"planned downtime: {subject} {extent} for maintenance"
 
 
 def _may_stop_failover(alert: StatusAlert) -> bool:
@@ -44,8 +67,9 @@ def _names_with_verb(names: Sequence[str], verb: str, plural_form: str) -> str:
 
 
 def _in_service(status: ControllerStatus) -> list[LoadBalancerView]:
-    """Return the load balancers, except for declared names that have never had a client."""
-    return [lb for lb in status.loadbalancers.values() if not lb.is_new]
+    """Return the load balancers, except for planned downtime and names that never had a client."""
+    lbs = status.loadbalancers.values()
+    return [lb for lb in lbs if not (lb.is_new or _has_planned_failure(lb))]
 
 
 def _alert_subjects(status: ControllerStatus, kind: Kind) -> list[str]:

@@ -14,6 +14,7 @@ from dnslb.api.server_names import (
     server_labels,
 )
 from dnslb.api.text import is_or_are, join_limited, plural
+from dnslb.control.maintenance_preview import describe_alerting
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.site_names import site_in
 from dnslb.model.grouping import group_pairs
@@ -153,21 +154,8 @@ class _PreviewBuilder:
         is_cancellation = self._kind == "clear" and self._commands[0].starts_wall is not None
         if is_cancellation or not any(outcome.changes_state for outcome in accepted):
             self._add("; ".join(outcome.sentence for outcome in accepted[:ITEMS_SHOWN_MAX]))
-        elif self._kind == "drop":
-            self._add(
-                f"DNS stays as it is for {'these records' if accepted[1:] else 'this record'}"
-            )
-            self._add("dnslb asks for approval again if the proposed change differs")
-        elif self._kind == "release":
-            self._describe_release()
-        elif self._kind == "approve":
-            self._describe_approval()
-        elif site_in(self._commands[0].subjects[0]) is not None:
-            self._describe_site()
-        elif self._is_summary:
-            self._describe_servers()
         else:
-            self._describe_endpoints()
+            self._describe_effects(len(accepted))
         notes = dict.fromkeys(n for o in accepted for n in (o.replacement, o.warning) if n)
         for note in list(notes)[:ITEMS_SHOWN_MAX]:
             self._warn(note)
@@ -183,6 +171,24 @@ class _PreviewBuilder:
             )
         if not forecast.is_leader:
             self._warn(f"the result may differ: {_NO_LEASE_TEXT}")
+
+    def _describe_effects(self, accepted_count: int) -> None:
+        if self._kind == "drop":
+            records = "these records" if accepted_count > 1 else "this record"
+            self._add(f"DNS stays as it is for {records}")
+            self._add("dnslb asks for approval again if the proposed change differs")
+        elif self._kind in ("maintenance", "end-maintenance"):
+            self._describe_maintenance()
+        elif self._kind == "release":
+            self._describe_release()
+        elif self._kind == "approve":
+            self._describe_approval()
+        elif site_in(self._commands[0].subjects[0]) is not None:
+            self._describe_site()
+        elif self._is_summary:
+            self._describe_servers()
+        else:
+            self._describe_endpoints()
 
     def _warn_about_last_resorts(self) -> None:
         if outcomes := [outcome for outcome in self._forecast.names if outcome.returning_drained]:
@@ -349,7 +355,7 @@ class _PreviewBuilder:
         names_text = _format_count(len(changed), "name")
         self._add(f"{withdrawn_text} withdrawn and {added_count} added, in {names_text}{scope}")
 
-    # ---------------------------------------------------------------------- held changes, old names
+    # ---------------------------------------------------------------------- held changes and names
 
     def _describe_approval(self) -> None:
         names = self._forecast.names
@@ -369,6 +375,13 @@ class _PreviewBuilder:
                 removals = [f"-{address}" for address in sorted(outcome.withdrawn)]
                 additions = [f"+{address}" for address in sorted(outcome.added)]
                 self._add(" ".join(removals + additions) or "no DNS change", outcome.name)
+
+    def _describe_maintenance(self) -> None:
+        names = self._forecast.names
+        for text, is_warning in describe_alerting(self._commands[0], names):
+            self._add(text, is_warning=is_warning)
+        if self._commands[0].starts_wall is None:  # What DNS has at a later time is not known.
+            self._add_totals()
 
     def _describe_release(self) -> None:
         deletions = [outcome for outcome in self._forecast.names if outcome.before]

@@ -25,9 +25,12 @@ The cluster enforces its own limit in bytes.
 """
 SUBJECTS_MAX = 100
 PREVIEW_LISTS_MAX = 50
-PREVIEWABLE_KINDS = ("drain", "force-up", "force-down", "clear", "approve", "drop", "release")
+PREVIEWABLE_KINDS = (
+    *("drain", "force-up", "force-down", "clear", "approve", "drop", "release"),
+    *("maintenance", "end-maintenance"),
+)
 """The command kinds that can be previewed."""
-SCHEDULABLE_KINDS = ("drain", "clear", "maintenance")
+SCHEDULABLE_KINDS = ("drain", "clear", "maintenance", "end-maintenance")
 """The command kinds that take ``starts_at``."""
 TIMEOUT_DEFAULT_S = 30.0
 TIMEOUT_S_MAX = 3600.0
@@ -45,6 +48,8 @@ _SUBJECT_LIMITS_BY_KIND: Mapping[CommandKind, tuple[int, int, str]] = {
     "force-up": (1, 1, "one endpoint or site"),
     "force-down": (1, 1, "one endpoint or site"),
     "clear": (1, 1, "one endpoint or site"),
+    "maintenance": (1, SUBJECTS_MAX, "names, or label:KEY=VALUE"),
+    "end-maintenance": (1, SUBJECTS_MAX, "names, or label:KEY=VALUE"),
     "pause": (0, 1, "at most one name or zone"),
     "resume": (0, 1, "at most one name or zone"),
     "approve": (1, SUBJECTS_MAX, "the ids of held changes"),
@@ -137,6 +142,8 @@ def _to_command(fields: Mapping[str, object], issuer: str, wall_s: float) -> tup
         raise Malformed("keep_others: requires a reason, which identifies your own overrides")
     if command.wait and kind not in ("drain", "clear"):
         raise Malformed("wait: only drain and clear can wait for DNS propagation")
+    if kind == "end-maintenance" and command.expires_wall is not None:
+        raise Malformed("end-maintenance takes neither for_seconds nor expires_at")
     _check_window(command, wall_s)
     timeout_s = _parse_seconds_field(fields, "timeout")
     return command, min(timeout_s or TIMEOUT_DEFAULT_S, TIMEOUT_S_MAX)

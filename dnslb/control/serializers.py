@@ -20,6 +20,7 @@ from dnslb.api.messages import AgentVote, Vote
 from dnslb.control.alert_facts import alert_message_with_facts, incident_messages
 from dnslb.control.client_impact import flapping_message
 from dnslb.control.served_records import served_dns_message
+from dnslb.control.windows import current_or_next_maintenance, maintenance_summary, window_entries
 from dnslb.model.address_endpoint_ids import to_endpoint_id
 from dnslb.model.balancers.auto_checks import is_infrequent_page_check
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
@@ -94,7 +95,7 @@ def status_message(
     seen_wall = status.leader_seen_wall
     unhealthy_lbs = sorted(
         (view for view in lbs if view.state != "healthy"),
-        key=lambda view: (view.frozen is None, STATE_ORDER.index(view.state), view.name),
+        key=_trouble_order,
     )
     overrides = sorted(status.operator.all_overrides, key=attrgetter("created_wall"))
     message: messages.Status = {
@@ -156,7 +157,14 @@ def status_message(
     for key in optional_keys:
         if not message[key]:
             del message[key]
+    if maintenance := maintenance_summary(status):
+        message["maintenance"] = maintenance
     return message
+
+
+def _trouble_order(view: LoadBalancerView) -> tuple[object, ...]:
+    """Put the worst first. Planned downtime must not push another name out of a short list."""
+    return view.frozen is None, bool(view.maintenance), STATE_ORDER.index(view.state), view.name
 
 
 def _count_by_state(
@@ -187,7 +195,7 @@ def site_message(site: SiteView) -> messages.Site:
 
 
 def lb_summary_message(view: LoadBalancerView) -> messages.LoadBalancerSummary:
-    return {
+    message: messages.LoadBalancerSummary = {
         "name": view.name,
         "zone": view.zone,
         "state": view.state,
@@ -198,6 +206,9 @@ def lb_summary_message(view: LoadBalancerView) -> messages.LoadBalancerSummary:
         "sentence": view.sentence,
         "frozen": view.frozen,
     }
+    if view.maintenance:
+        message["in_maintenance"] = True
+    return message
 
 
 def agent_message(agent: AgentView, now: Now) -> messages.Agent:
@@ -430,7 +441,7 @@ def override_list_entry(override: Override, status: ControllerStatus) -> message
 
 
 def active_command_messages(status: ControllerStatus) -> list[messages.StandingOrder]:
-    """Return all active overrides, followed by pauses, approvals, rejections and deletions."""
+    """Return all active overrides, then pauses, approvals, rejections, deletions and windows."""
     operator_state = status.operator
     rows = [override_list_entry(override, status) for override in operator_state.all_overrides]
     for pause in operator_state.pauses.values():
@@ -439,7 +450,7 @@ def active_command_messages(status: ControllerStatus) -> list[messages.StandingO
     rows += [_command_entry("approve", id_, a) for id_, a in operator_state.approvals.items()]
     rows += [_command_entry("drop", held_id, a) for held_id, a in operator_state.rejections.items()]
     rows += [_command_entry("delete", name, a) for name, a in operator_state.deletions.items()]
-    return rows
+    return [*rows, *window_entries(status)]
 
 
 def _command_entry(kind: str, subject: str, command: Approval | Pause) -> messages.StandingOrder:
@@ -748,6 +759,8 @@ def watch_lb_fields(view: LoadBalancerView) -> messages.WatchLoadBalancer:
         fields["declared_by"] = declared_by_message(view)
     if view.config.labels:
         fields["labels"] = dict(view.config.labels)
+    if maintenance := current_or_next_maintenance(view):
+        fields["maintenance"] = maintenance
     if view.down_from_start:
         fields["down_from_start"] = sorted(view.down_from_start)
     return fields

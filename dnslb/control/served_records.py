@@ -65,6 +65,8 @@ def _failed_addresses_in_dns(status: ControllerStatus) -> Iterator[_FailedAddres
         if not (lb.down_since or lb.removed_down_since) or lb.is_unserved:
             continue
         down_since = {**lb.down_since, **lb.removed_down_since}
+        if lb.maintenance:  # What it keeps as a last resort is part of the planned downtime.
+            down_since = {a: wall for a, wall in down_since.items() if a not in lb.desired}
         zone = status.zones.get(lb.zone or "")
         addresses = [a for a in down_since if a in served_addresses(lb, rtype_of(a), zone)]
         if addresses:

@@ -26,6 +26,7 @@ from dnslb.control.serializers import (
 from dnslb.control.served_records import served_addresses
 from dnslb.control.shallow_http_check_notes import shallow_check_notes
 from dnslb.control.steered_names import names_using_pool
+from dnslb.control.windows import maintenance_messages
 from dnslb.errors import HistoryUnavailable
 from dnslb.model.balancers.discovered_names import NameTable, describe_origin
 from dnslb.model.balancers.loadbalancer import rtype_of
@@ -78,6 +79,8 @@ def why_message(
     }
     if steered := names_using_pool(status, lb.name):
         message["steered"] = steered
+    if windows := maintenance_messages(status, lb.name):
+        message["maintenance"] = windows
     if lb.declared_by:
         message["declared_by"] = declared_by_message(lb)
     if lb.published is not None and served_values != sorted(lb.published):
@@ -176,6 +179,7 @@ def why_message_at(
     current_message = why_message(status, lb, now)
     current_message.pop("answered", None)
     current_message.pop("blockers", None)
+    current_message.pop("maintenance", None)
     current_message.pop("notes", None)
     current_message.pop("steered", None)
     current_message.pop("declared_by", None)

@@ -10,6 +10,8 @@
    Further failed servers of its names join it after the hold-down, and it is sent again when that
    first leaves a name without a healthy address. A page is also sent again for its first held
    withdrawal, and when most websites on its servers turn out to fail.
+5. A name leaves its incident as soon as its maintenance starts. If it is still down at the end, it
+   joins no page that is open by then, but gets one of its own.
 
 Different alerts can report the same root cause, such as a server that takes down one name after
 another. An incident therefore keeps *evidence* of its causes: the failed addresses, or a digest
@@ -22,7 +24,7 @@ from dataclasses import replace
 from msgspec import UNSET
 
 from dnslb.api.alert_key import AlertKey
-from dnslb.api.alert_kinds import Kind
+from dnslb.api.alert_kinds import CAPPED_KINDS, Kind
 from dnslb.incidents.display import (
     shown_alerts,
     shown_subject,
@@ -48,6 +50,7 @@ from dnslb.model.views.status import SEVERITIES, Severity, StatusAlert
 STORED_ALERTS_MAX = 1000
 """How many alerts of an incident are stored. The next leader regroups the others."""
 _STORED_EVIDENCE_MAX = 16
+_ENDED_BY_MAINTENANCE = (*CAPPED_KINDS, Kind.HELD_WITHDRAWAL)
 _FAILED_SERVER_WARNINGS = (Kind.DEGRADED, Kind.FAMILY_DOWN, Kind.POSSIBLY_DOWN)
 
 
@@ -106,6 +109,7 @@ class IncidentLog:
         for key in [key for key in self._group_by_key if self._timers[key].has_recovered]:
             del self._group_by_key.pop(key).members[key]
         for group in self._groups.values():
+            self._release_maintenance(group)
             self._release_relapses(group, now)
             if not group.decisive_keys:
                 for key in list(group.members):
@@ -453,6 +457,22 @@ class IncidentLog:
                 del self._group_by_key.pop(key).members[key]
 
     # ------------------------------------------------------------- rules 3 and 4: ending, worsening
+
+    def _release_maintenance(self, group: AlertGroup) -> None:
+        """Take the names in maintenance out of an incident, and keep those that are down out."""
+        if group.incident.severity == "critical":
+            group.relapses.released_names.update(self._results.planned_outages)
+        keys = [
+            key
+            for key in group.members
+            if key.kind in _ENDED_BY_MAINTENANCE and key not in self._problems
+            if self._results.is_in_maintenance(key.name)
+        ]
+        for key in keys:
+            del self._group_by_key.pop(key).members[key]
+            self._timers.forget(key)
+        if keys and not group.decisive_keys and not group.incident.ended_wall:
+            group.update(is_closed_by_maintenance=True)
 
     def _release_relapses(self, group: AlertGroup, now: Now) -> None:
         """Take the names that have failed again by themselves out of a page, so that they page."""

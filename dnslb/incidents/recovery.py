@@ -86,6 +86,10 @@ class RecoveryTimers:
         timer = RecoveryTimer(self._updated_mono, has_fired=True, addresses=problem.addresses)
         self._timers.setdefault(key, timer)
 
+    def forget(self, key: AlertKey) -> None:
+        """Drop an alert's timer, so that it does not count as returning if it fires again."""
+        del self._timers[key]
+
     def restore(
         self, key: AlertKey, returns: int, counts_from_mono: float, *, has_ended: bool
     ) -> None:

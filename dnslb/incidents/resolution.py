@@ -198,7 +198,8 @@ def _name_reason(
     if not _depends_on_health(key.kind):
         return ""
     # `all-down` replaces the other alerts about failed servers. An obstacle's incident still ends.
-    if view.state == "down" and not (is_consequence and entry.stops_failover):
+    is_outage = view.state == "down" and view.maintenance is None
+    if is_outage and not (is_consequence and entry.stops_failover):
         return f"{view.name} is down"
     return _frozen_reason(view) or _health_reason(status, key.kind, view, addresses)
 

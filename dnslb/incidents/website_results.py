@@ -66,6 +66,14 @@ class WebsiteResults:
             labels[_SERVERS_SHOWN_MAX:] = [plural(omitted_count, "other server")]
         return join_words(labels)
 
+    def is_in_maintenance(self, name: str) -> bool:
+        return name in self._views and self._views[name].maintenance is not None
+
+    @cached_property
+    def planned_outages(self) -> frozenset[str]:
+        """The names that are down during their maintenance."""
+        return frozenset(v.name for v in self._views.values() if v.maintenance and v.has_outage)
+
     def interval_s(self, name: str) -> float:
         """Return the longest time between two regular runs of a name's checks."""
         endpoints = self._views[name].config.endpoints if name in self._views else ()

@@ -36,6 +36,7 @@ from dnslbctl.render.headline import headline
 from dnslbctl.render.overview import (
     client_impact_lines,
     drained_servers_lines,
+    maintenance_lines,
     overview,
     shared_servers_lines,
 )
@@ -346,7 +347,8 @@ class PaneLayout:
         is_stale = bool(self._feed.offline)
         impact_lines = client_impact_lines(self._model, self._formatter, is_stale=is_stale)
         drained_lines = drained_servers_lines(self._model, self._formatter)
-        return [*impact_lines, *shared_servers_lines(self._model), *drained_lines]
+        server_lines = shared_servers_lines(self._model)
+        return [*impact_lines, *server_lines, *maintenance_lines(self._model), *drained_lines]
 
     def detail_page_lines(self, pane: str, key: Any) -> list[Line]:
         """Return the full-page details of a row, which for a member include its hidden columns."""

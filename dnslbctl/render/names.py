@@ -2,8 +2,9 @@
 
 from collections.abc import Iterable, Sequence
 
-from dnslb.api.codec import from_time
+from dnslb.api.codec import from_time, to_time
 from dnslb.api.labels import format_labels
+from dnslbctl.render.maintenance import describe_window
 from dnslbctl.text.display_terms import STATE_STYLE
 from dnslbctl.text.output import (
     Line,
@@ -118,6 +119,8 @@ def certificate_cell(row: messages.Name, now_s: float, terminal: Terminal) -> Sp
 
 
 def note_cell(row: messages.Name) -> Span:
+    if row["maintenance"] and row["maintenance"]["active"]:
+        return sanitize(row["note"]), "held"
     return sanitize(row["note"]), _NOTE_TONES.get(row["state"], "warn")
 
 
@@ -131,6 +134,8 @@ def name_lines(row: messages.Name, now_s: float, terminal: Terminal) -> list[Lin
     lines: list[Line] = [heading]
     if row["note"]:
         lines.append([note_cell(row)])
+    if window := row["maintenance"]:
+        lines.append([("maintenance  ", "dim"), (describe_window(window, to_time(now_s)), "")])
     lines.append([("in DNS  ", "dim"), servers_cell(row)])
     if row["labels"]:
         lines.append([("labels  ", "dim"), (sanitize(format_labels(row["labels"])), "")])

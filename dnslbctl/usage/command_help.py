@@ -171,6 +171,16 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         ),
         'ack 48151bf00025f5ab --reason "restoring the database" --for 2h',
     ),
+    "maintenance": (
+        (
+            "A new window needs --reason and --for. Checks and failover continue, and drains hold. "
+            "Other names and failures of dnslb still page. A name that is still down at the end "
+            "pages within a minute. To work on one server, use drain instead."
+        ),
+        'maintenance shop.example --reason "database upgrade" --for 2h',
+        "maintenance --label customer=acme --reason move --for 1h --at 23:00Z",
+        "maintenance shop.example --end",
+    ),
     "pause": (
         "Health checks continue, but failed endpoints stay in DNS until the pause ends.",
         'pause example.org --reason "provider migration" --for 1h',

@@ -130,18 +130,19 @@ class Operator:
 
     def take_name_down(self) -> None:
         site = self._site
-        self._run_next_block("force-up")
+        site.run("fra-1", f"dnslbctl maintenance {WWW} --reason upgrade --for 2h")
         for address in WWW_IPS:
             site.web_servers[address].down()
         # By the time that another name's outage has paged, this one would have too.
         site.drill()
         assert not site.messages_about(WWW, "critical")
-        assert site.dns.values(WWW) == set(WWW_IPS)
+        assert site.dns.values(WWW)
         for address in WWW_IPS:
             site.web_servers[address].up()
-        self._run_next_block("clear")
+        site.run("fra-1", f"dnslbctl clear {' '.join(WWW_IPS)} --wait")
+        site.run("fra-1", f"dnslbctl maintenance {WWW} --end")
         assert not site.messages_about(WWW, "critical")
-        assert "force" not in site.run("fra-1", "dnslbctl --json overrides")
+        assert "maintenance" not in site.run("fra-1", "dnslbctl --json overrides")
 
     def rotate_key(self) -> None:
         site = self._site

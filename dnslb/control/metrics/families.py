@@ -538,6 +538,12 @@ _METRICS: tuple[_MetricDef[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         labels=("lb",),
     ),
     _gauge(
+        "dnslb_lb_maintenance_end_timestamp_seconds",
+        "When the maintenance of a load balancer ends; absent unless it is in maintenance.",
+        lambda s: {lb.name: lb.maintenance.end_wall for lb in s.lbs if lb.maintenance},
+        labels=("lb",),
+    ),
+    _gauge(
         "dnslb_server_state",
         f"1 for the state that `dnslbctl servers` shows, for up to {SERVERS_MAX} servers.",
         lambda s: {(label, shown_state(server)): 1 for label, server in s.servers.by_label.items()},

@@ -4,7 +4,8 @@ The evidence is the built-in agent's counts of its checks, and the controller's 
 Every member judges by itself, so a new leader continues the warning.
 
 Only regular checks count, and not their retries. A reboot counts as one failure. If a check hangs
-and the server responds to the overlapping second one, the first does not count as failed.
+and the server responds to the overlapping second one, the first does not count as failed. Neither
+do the failures of a name in maintenance, now or afterwards.
 """
 
 from collections import defaultdict
@@ -70,6 +71,8 @@ class UnstableServerAlerter:
         self._alerts = alerts
         self._agent = agent
         self._reported: Collection[str] = ()
+        self._planned_names: set[str] = set()
+        """The names that were in maintenance at the last update."""
         self._overloads = OverloadAlerter(alerts, agent)
 
     def update(
@@ -78,11 +81,14 @@ class UnstableServerAlerter:
         """Judge the servers, and yield often. Call this every `UPDATE_INTERVAL_S`."""
         by_server: dict[str, _Evidence] = defaultdict(_Evidence)
         for view in status.loadbalancers.values():
+            if view.maintenance:
+                continue
             for failures in view.repeated_failures:
                 by_server[failures.address].names.add(view.name)
                 by_server[failures.address].failures.append(failures)
         count_by_address: dict[str, ErrorCount] = {}
         if histories is not None:
+            self._forget_planned_failures(status, settings, histories)
             for monitors in _suspect_ports(histories, settings):
                 for use, rate in self._judge_port(monitors, status, settings, histories):
                     by_server[use.address].names.add(use.name)
@@ -99,6 +105,19 @@ class UnstableServerAlerter:
         self._reported = servers
         for server, addresses in group_by_server(servers, settings.server_by_address).items():
             self._raise_alerts(server, {a: by_server[a] for a in addresses}, status, settings)
+
+    def _forget_planned_failures(
+        self, status: ControllerStatus, settings: Settings, histories: CheckHistories
+    ) -> None:
+        """Discard the history of the checks whose names have all been in maintenance just now."""
+        current_names = {view.name for view in status.loadbalancers.values() if view.maintenance}
+        names = self._planned_names | current_names
+        self._planned_names = current_names
+        if not names:
+            return
+        for monitor in histories.intermittent_monitors():
+            if all(lb.name in names for lb in settings.loadbalancers_by_monitor.get(monitor, ())):
+                histories.forget_checks(monitor)
 
     def _judge_port(
         self,
@@ -200,9 +219,9 @@ def _suspect_ports(histories: CheckHistories, settings: Settings) -> Iterator[li
 
 
 def _uses(monitor: Monitor, status: ControllerStatus, settings: Settings) -> Iterator[_Use]:
-    """Yield a check's endpoints, except those that are overridden or cordoned."""
+    """Yield a check's endpoints, except those that are overridden, cordoned or in maintenance."""
     for lb in settings.loadbalancers_by_monitor.get(monitor, ()):
-        if lb.name not in status.loadbalancers:
+        if lb.name not in status.loadbalancers or status.loadbalancers[lb.name].maintenance:
             continue
         for endpoint in lb.endpoints:
             if endpoint.monitor != monitor or endpoint.address in dict(lb.cordoned):

@@ -16,6 +16,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from dnslb.decide.commands.context import CommandContext
+from dnslb.decide.commands.maintenance_commands import MAINTENANCE_COMMANDS, selects_name
 from dnslb.decide.commands.operator_commands import validate_command
 from dnslb.decide.commands.override_commands import (
     OVERRIDE_COMMANDS,
@@ -46,7 +47,7 @@ class _Effect(NamedTuple):
     """One entry of the operator state that a command sets or removes."""
 
     subject: str
-    """An endpoint or site, a pause's scope, a held change's id, or a released name."""
+    """An endpoint or site, a pause's scope, a held change's id, or a name."""
     is_change: bool
     """False if the entry is already as the command wants it, apart from reason and expiry."""
     lb: str = ""
@@ -155,6 +156,8 @@ def _command_effects(
     yield from (_Effect(held_id, held_id not in decisions) for held_id in accepted_command.held_ids)
     if accepted_command.override_edit is not None:
         yield from _override_effects(command, accepted_command.override_edit, state)
+    if command.kind in MAINTENANCE_COMMANDS:
+        yield from (_Effect(name, True) for name in accepted_command.lbs)
     for change in accepted_command.changes:
         yield from (_Effect(scope, scope not in state.pauses) for scope in change.updated.pauses)
         yield from (_Effect(name, name not in state.deletions) for name in change.updated.deletions)
@@ -220,6 +223,10 @@ def _covers(
     """Return whether ``record`` decided the entry that ``command`` would set or remove."""
     if command.kind in ("approve", "drop"):
         return effect.subject in record.held_ids
+    if command.kind in MAINTENANCE_COMMANDS:
+        # Windows coexist, so only the order of a start and an end matters.
+        is_opposite = record.kind in MAINTENANCE_COMMANDS and record.kind != command.kind
+        return is_opposite and selects_name(record.subjects, effect.subject, context)
     if command.kind in OVERRIDE_COMMANDS:
         return record.kind in OVERRIDE_COMMANDS and selects_override(
             record.subjects[0], record.lb, (effect.lb, effect.subject), context

@@ -22,6 +22,7 @@ from dnslb.decide.commands.context import (
     require_reason,
     resolve_load_balancers,
 )
+from dnslb.decide.commands.maintenance_commands import end_maintenance, start_maintenance
 from dnslb.decide.commands.override_commands import set_overrides
 from dnslb.decide.commands.scheduled_drains import accept_clear, accept_drain
 from dnslb.decide.events_and_actions import RespondToCommand
@@ -68,7 +69,9 @@ def validate_command(command: Command, context: CommandContext, now: Now) -> Acc
         raise CommandRefused(str(error)) from error
 
 
-def _dispatch_command(command: Command, context: CommandContext, now: Now) -> AcceptedCommand:
+def _dispatch_command(  # noqa: C901 - a flat match
+    command: Command, context: CommandContext, now: Now
+) -> AcceptedCommand:
     match command.kind:
         case "drain":
             return accept_drain(command, context, now)
@@ -76,6 +79,10 @@ def _dispatch_command(command: Command, context: CommandContext, now: Now) -> Ac
             return set_overrides(command, command.kind, context, now)
         case "clear":
             return accept_clear(command, context, now)
+        case "maintenance":
+            return start_maintenance(command, context, now)
+        case "end-maintenance":
+            return end_maintenance(command, context, now)
         case "pause":
             return _pause_updates(command, context, now)
         case "resume":

@@ -14,6 +14,8 @@ from dnslb.model.views.status import Severity
 
 def alert_ceiling(lb: LoadBalancer, context: EvaluationContext) -> Severity:
     """Return `LoadBalancerView.alert_ceiling`. The reason for the lowest ceiling comes first."""
+    if context.maintenance_of(lb.name):
+        return "info"
     if context.is_new_name:
         return "warning"  # It has never been in service, so no client depends on it.
     return lb.alerts

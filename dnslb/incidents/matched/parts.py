@@ -234,12 +234,19 @@ class MatchedParts:
         if incident.unsent and (incident.problems or incident.severity == "critical"):
             yield self._firing_message(incident, firing, recipient)
         elif not incident.problems:
-            notes = () if incident.ended_wall else (_NOT_RECOVERED_NOTE,)
-            yield Notification(incident, "resolved", notes=notes, recipient=recipient)
+            yield self._resolution(incident, recipient)
         elif remind_s and _needs_reminder(incident, firing, remind_s, now):
             message = self._firing_message(incident, firing, recipient)
             summary = summary_of(message.alerts[0], len(message.alerts) - 1)
             yield replace(message, incident=replace(incident, summary=summary), is_reminder=True)
+
+    def _resolution(self, incident: Incident, recipient: Recipient) -> Notification:
+        if incident.ended_wall:
+            return Notification(incident, "resolved", recipient=recipient)
+        view = self._audiences.views.get(incident.subject)
+        if view is not None and view.maintenance:
+            incident = replace(incident, is_closed_by_maintenance=True)
+        return Notification(incident, "resolved", notes=(_NOT_RECOVERED_NOTE,), recipient=recipient)
 
     def _firing_message(
         self, incident: Incident, firing: Sequence[_OwnProblem], recipient: Recipient

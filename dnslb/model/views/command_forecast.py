@@ -52,6 +52,8 @@ class NameOutcome(NamedTuple):
     healthy_before: int = 0
     """The number of addresses that are in service and pass their checks."""
     healthy_after: int = 0
+    leaves_maintenance: bool = False
+    """Whether the name is in maintenance now, and is not after the commands."""
     min_published: int = 0
     failing: Mapping[str, str] = {}
     """The health state of each desired address whose checks are not known to pass."""

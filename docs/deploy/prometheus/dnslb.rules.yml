@@ -344,12 +344,14 @@ groups:
           count by (job) (
           dnslb_lb_dead_endpoints * 2 >= etcdcontroller_lb_total_endpoints
           and etcdcontroller_lb_healthy_endpoints > 0
+          unless dnslb_lb_maintenance_end_timestamp_seconds
           and on (job, instance) dnslb_lease_held == 1) > 0
           unless on (job) (dnslb_outages{severity="critical"}
           and on (job, instance) dnslb_lease_held == 1) > 0
           or group by (job) ((dnslb_lb_dead_endpoints * 2 >= etcdcontroller_lb_total_endpoints > 0
           or etcdcontroller_lb_healthy_endpoints * 2 <= etcdcontroller_lb_total_endpoints
           and on (job, instance) dnslb_verdicts{verdict="unknown"} > 0)
+          unless dnslb_lb_maintenance_end_timestamp_seconds
           and on (job, instance) dnslb_lease_held == 1
           and on (job) ALERTS{alertname="DnslbHalfDown", alertstate="firing"})
           or group without (rule) (job:dnslb_warning:unconfirmed{rule="DnslbHalfDown"})
@@ -358,7 +360,7 @@ groups:
         annotations:
           summary: A load balancer of {{ $labels.job }} has lost at least half of its endpoints
           description: >-
-            Any remaining endpoints carry all traffic. Drained endpoints do not count as down.
+            Any remaining endpoints carry all traffic. Drains and maintenance do not count.
           runbook: Run `dnslbctl endpoints` to see which endpoints are down and why.
           manual: "docs/reference/alerts.md#degraded"
 

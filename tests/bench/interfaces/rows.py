@@ -98,6 +98,18 @@ def measure_drain(trial: Trial) -> None:
     measure("dnslbctl clear SERVER --lb NAME", name_count)
 
 
+def measure_maintenance(trial: Trial) -> None:
+    def measure(command: str) -> None:
+        trial.measure_change(command, partial(trial.run, command))
+
+    preview = {"orders": [[{"kind": "maintenance", "subjects": [trial.site.name(0)]}]]}
+    trial.measure_query(
+        "POST /v1/preview of maintenance", partial(_request, trial, "/v1/preview", preview)
+    )
+    measure("dnslbctl maintenance NAME --reason work --for 1h")
+    measure("dnslbctl maintenance NAME --end")
+
+
 def measure_queries(trial: Trial) -> None:
     trial.measure_commands(
         "dnslbctl status",
@@ -240,6 +252,7 @@ MEASURE_BY_GROUP: dict[str, Callable[[Trial], None]] = {
     "failover": measure_failover,
     "degraded": measure_degraded,
     "drain": measure_drain,
+    "maintenance": measure_maintenance,
     "queries": measure_queries,
     "history": measure_history,
     "year": measure_year,

@@ -161,6 +161,7 @@ async def test_a_webhook_gets_a_signed_message() -> None:
         "manual": "",
         "reminder": False,
         "affects_clients": False,
+        "in_maintenance": False,
         "worsened": False,
         "ended": None,
         "duration_seconds": None,

@@ -48,6 +48,7 @@ def test_row_has_the_servers_in_dns_by_name(served):
         "published_servers": ["web1", "web2", "web3"],
         "certificate": None,
         "labels": {"customer": "[b]Müller[/]", "tier": "gold"},
+        "maintenance": None,
         "note": "",
     }
 
