@@ -7,14 +7,21 @@ after ``dnslb cluster move``. Nothing here changes the host.
 
 import re
 import tempfile
-import tomllib
 from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
 from dnslb.cli.certificates.ca import have_same_subject
-from dnslb.cli.cluster.host_config import Settings, override_settings
-from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, HostFile
+from dnslb.cli.cluster.config_files import ConfigFiles, Settings
+from dnslb.cli.cluster.host_file import (
+    AGENT,
+    AGENT_ENV,
+    HOST_SETTINGS,
+    SECRETS,
+    SETTINGS,
+    HostFile,
+    is_key_file,
+)
 from dnslb.cli.cluster.install_files import read_installed_file
 from dnslb.config.syntax.flag_types import Address, host_port
 from dnslb.errors import DnslbError
@@ -70,13 +77,16 @@ def plan_agent_renewal(file: HostFile, etc_dir: Path) -> InstallPlan:
     return _plan_install(file, file.files, etc_dir, {f"{AGENT}/agent.crt", f"{AGENT}/agent.key"})
 
 
-def plan_member_renewal(host_file: HostFile, etc_dir: Path, text: str) -> InstallPlan:
-    """Return the files to install in order to renew a member whose configuration will be ``text``.
+def plan_member_renewal(
+    host_file: HostFile, etc_dir: Path, config: ConfigFiles, offered: ConfigFiles
+) -> InstallPlan:
+    """Return the files to install in order to renew a member that will have ``config``.
 
-    Raises `DnslbError` if the new certificate does not match that configuration.
+    ``offered`` is the configuration in the host file. Raises `DnslbError` if the new certificate
+    does not match ``config``.
     """
-    settings = tomllib.loads(text)
-    _check_certificate(host_file, settings, etc_dir)
+    settings = config.settings
+    _check_certificate(host_file, settings)
     renewed_files = {f"{SECRETS}/raft.crt", f"{SECRETS}/raft.key"}
     if uses_managed_certificate(settings, "healthd", etc_dir):
         ca_file = Path(str(settings.get("healthd-ca")))
@@ -88,15 +98,23 @@ def plan_member_renewal(host_file: HostFile, etc_dir: Path, text: str) -> Instal
     used_files_by_name = {
         name: content
         for name, content in host_file.files.items()
-        if name != SETTINGS and (name in renewed_files or name in text)
+        if is_key_file(name)
+        and (name in renewed_files or any(name in text for text in config.texts.values()))
     }
     plan = _plan_install(host_file, used_files_by_name, etc_dir, renewed_files)
-    if settings != tomllib.loads(host_file.files[SETTINGS].decode()):
-        plan = plan._replace(kept_files=(SETTINGS, *plan.kept_files))
-    installed_config = read_installed_file(etc_dir / SETTINGS)
-    if installed_config is None or installed_config.decode("utf-8-sig") != text:
-        plan = plan._replace(new_files={**plan.new_files, SETTINGS: text.encode()})
-    return plan
+    changed_texts = {
+        name: text.encode()
+        for name, text in config.texts.items()
+        if (content := read_installed_file(etc_dir / name)) is None
+        or content.decode("utf-8-sig") != text
+    }
+    # The main file stands for all the shared ones.
+    kept_names = {
+        HOST_SETTINGS if config.file_of(key) == offered.file_of(key) == HOST_SETTINGS else SETTINGS
+        for key in {*settings, *offered.settings}
+        if settings.get(key) != offered.settings.get(key)
+    }
+    return InstallPlan({**plan.new_files, **changed_texts}, (*sorted(kept_names), *plan.kept_files))
 
 
 def _plan_install(
@@ -120,14 +138,16 @@ def has_member_moved(host_file: HostFile, settings: Settings) -> bool:
     return str(_address_setting(settings, "raft-address")) in host_file.former_addresses
 
 
-def with_updated_addresses(host_file: HostFile, text: str, *, has_state: bool) -> str:
-    """Return the configuration ``text``, with its addresses replaced by those in the host file.
+def with_updated_addresses(
+    config: ConfigFiles, offered: ConfigFiles, *, has_state: bool
+) -> ConfigFiles:
+    """Return ``config``, with its addresses replaced by those that the host file has ``offered``.
 
     ``has_state`` means that the member already belongs to a cluster, so its list of bootstrap
     members is not updated. Raises `DnslbError`.
     """
-    old_settings = tomllib.loads(text)
-    new_settings = tomllib.loads(host_file.files[SETTINGS].decode())
+    old_settings = config.settings
+    new_settings = offered.settings
     raft_keys = ("raft-address", "raft-listen")
     updates = {key: new_settings[key] for key in raft_keys if key in new_settings}
     if _BOOTSTRAP_KEY in new_settings and not has_state:
@@ -142,10 +162,10 @@ def with_updated_addresses(host_file: HostFile, text: str, *, has_state: bool) -
     changes = {key: value for key, value in updates.items() if old_settings.get(key) != value}
     is_bootstrap_obsolete = _BOOTSTRAP_KEY in old_settings and _BOOTSTRAP_KEY not in updates
     dropped_keys = [_BOOTSTRAP_KEY] if is_bootstrap_obsolete else []
-    return override_settings(text, changes, dropped_keys) if changes or dropped_keys else text
+    return config.edited(changes, dropped_keys)
 
 
-def _check_certificate(file: HostFile, settings: Settings, etc_dir: Path) -> None:
+def _check_certificate(file: HostFile, settings: Settings) -> None:
     """Test the new certificate against the configuration, as the daemon does at startup."""
     address = _address_setting(settings, "raft-address")
     with tempfile.TemporaryDirectory() as directory:
@@ -156,7 +176,7 @@ def _check_certificate(file: HostFile, settings: Settings, etc_dir: Path) -> Non
             own_cert = read_own_certificate(TlsFiles(*paths_by_name.values()), address.host)
         except OwnCertificateRejected as error:
             raise DnslbError(
-                f"the new certificate is for {file.address}, but {etc_dir / SETTINGS} has "
+                f"the new certificate is for {file.address}, but this host has "
                 f"raft-address {address}. Check that this is the newest host file of "
                 f"{file.id}. If you changed raft-address by hand, create a matching host file "
                 f"with dnslb cluster move {file.id}={address}. Nothing was changed."
@@ -166,7 +186,7 @@ def _check_certificate(file: HostFile, settings: Settings, etc_dir: Path) -> Non
             raise DnslbError(f"unusable host file: {error_text}. Nothing was changed.") from error
     if reason := own_cert.names.rejection_reason(str(settings.get("instance-identifier", file.id))):
         raise DnslbError(
-            f"the new certificate does not match instance-identifier in {etc_dir / SETTINGS}: "
+            "the new certificate does not match instance-identifier on this host: "
             f"{reason}. Nothing was changed."
         )
 
@@ -176,6 +196,6 @@ def _address_setting(settings: Settings, key: str) -> Address:
         address: Address = host_port().read(str(settings.get(key, "")))
     except ValueError:
         raise DnslbError(
-            f"{key} in this host's {SETTINGS} must be HOST:PORT. Nothing was changed."
+            f"{key} in this host's configuration must be HOST:PORT. Nothing was changed."
         ) from None
     return address

@@ -1,20 +1,30 @@
-"""Derives each host's configuration from the shared one, preserving its text and comments."""
+"""Reads and validates the shared configuration, and collects the secrets that it refers to.
 
-import io
+It may also be a copy of a member's files, whose secrets are then looked for beside it.
+"""
+
 import os
-import tomllib
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+import tempfile
+from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-from dnslb.cli.cluster.host_file import INSTALLED_NAME_RE, SECRETS
+from dnslb.cli.cluster.config_files import ConfigFiles, Settings, is_host_setting
+from dnslb.cli.cluster.host_file import (
+    HOST_SETTINGS,
+    SECRETS,
+    SETTINGS,
+    is_config_file,
+    is_key_file,
+)
 from dnslb.config.config import Config
 from dnslb.config.load import load_config
-from dnslb.config.syntax.errors import read_error_text
-from dnslb.config.syntax.toml import locate_keys
+from dnslb.config.syntax.errors import ConfigProblems, read_error_text
 from dnslb.config.syntax.toml_values import toml_value
-from dnslb.errors import DnslbError, LocalError
+from dnslb.errors import DnslbError, LocalError, Problem
 from dnslb.net.system.file_io_timeouts import read_file
+from dnslb.net.system.file_patterns import fixed_directory
 from dnslb.net.system.path_checks import exists
 
 ETC = "/etc/dnslb"
@@ -42,72 +52,151 @@ GENERATED_FILES = frozenset(
     ("ca.crt", "raft.crt", "raft.key", "healthd-ca.crt", "healthd.crt", "healthd.key")
 )
 """The names of the secret files that ``dnslb cluster`` generates itself."""
-type Settings = Mapping[str, Any]
+type Reference = tuple[str, str]
+"""A secret's path or variable, and its prefix: "file:", "env:", or "" for a plain path."""
 
 
-def read_shared_config(path: Path) -> tuple[str, dict[str, bytes]]:
-    """Read the shared configuration and the secrets that it refers to.
+class SharedConfig:
+    """The configuration at ``path`` on the operator's machine.
 
-    Returns the text, with each secret's path rewritten to its location on the hosts, and the
-    secrets by file name. Raises `DnslbError` if a file is unreadable or two names collide.
+    The constructor raises `DnslbError` if a file is unreadable, or cannot be carried to the hosts.
     """
-    try:
-        text = _read_file(path).decode("utf-8-sig")
-        document = tomllib.loads(text)
-    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        raise DnslbError(f"{path} is not valid TOML: {error}") from error
-    secrets_by_filename: dict[str, bytes] = {}
-    for ref, prefix in dict.fromkeys(_secret_references(document)):
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        all_files = ConfigFiles.read(path)
+        self._source = all_files.without_file(HOST_SETTINGS)
+        self._check_included_files()
+        self.ignored_keys = [
+            key
+            for key, value in all_files.settings.items()
+            if value != self._source.settings.get(key) and not is_host_setting(key, value)
+        ]
+        """The keys of a `HOST_SETTINGS` beside it that no host file gets."""
+        self._references = list(dict.fromkeys(_secret_references(self._source.settings)))
+        self.secrets_by_name = self._read_secrets()
+        installed_paths = {
+            (ref, prefix): f"{FILE_PREFIX if prefix else ''}{ETC}/{SECRETS}/{Path(ref).name}"
+            for ref, prefix in self._references
+        }
+        self.files = self._source.rewritten(partial(_replace_references, installed_paths))
+        """The files, with each secret's path rewritten to its location on the hosts."""
+        rewritten_refs = _secret_references(self.files.settings)
+        if not all(ref.startswith(f"{ETC}/{SECRETS}/") for ref, _ in rewritten_refs):
+            raise DnslbError(
+                f"{path}: cannot rewrite the key file paths for the cluster's hosts: write the "
+                "paths without escape sequences such as \\\\"
+            )
+
+    def _check_included_files(self) -> None:
+        for entry in (*self._source.include_entries, *self._source.texts):
+            if not is_config_file(entry.removeprefix("./")):
+                raise DnslbError(
+                    f"{self._path}: a host file cannot hold the included {entry}; give a relative "
+                    f"path below the directory of {self._path.name}, outside {SECRETS}, agent and "
+                    "state"
+                )
+
+    def _read_secrets(self) -> dict[str, bytes]:
+        path = self._path
+        secrets_by_name: dict[str, bytes] = {}
+        for ref, prefix in self._references:
+            name = Path(ref).name
+            if prefix == ENV:
+                content = _read_env_secret(path, ref)
+            else:
+                content = _read_referenced_file(path, self._local_path(ref))
+            if not is_key_file(f"{SECRETS}/{name}"):
+                raise DnslbError(
+                    f"{path}: a host file cannot hold {ref} under that name; rename it to use only "
+                    "ASCII letters, digits and underscores, and after the first character . or -"
+                )
+            if name in GENERATED_FILES:
+                raise DnslbError(
+                    f"{path}: the name of {ref} is reserved for the cluster's certificates; "
+                    "rename it"
+                )
+            if secrets_by_name.setdefault(name, content) != content:
+                raise DnslbError(
+                    f"{path}: {ref}: another secret is also named {name}, and all secrets are "
+                    "installed in one directory: rename one of them"
+                )
+        return secrets_by_name
+
+    def _local_path(self, ref: str) -> str:
+        """Return where this machine has a file that the configuration refers to."""
+        if Path(ref).parent != Path(ETC, SECRETS) or os.path.exists(ref):
+            return ref
         name = Path(ref).name
-        content = _read_env_secret(path, ref) if prefix == ENV else _read_referenced_file(path, ref)
-        if not INSTALLED_NAME_RE.fullmatch(f"{SECRETS}/{name}"):
+        for path in (self._path.parent / name, self._path.parent / SECRETS / name):
+            if exists(path):
+                return str(path)
+        raise DnslbError(
+            f"{self._path} refers to {ref}, which this machine lacks or cannot read: copy it from "
+            f"a member to {self._path.parent / name}"
+        )
+
+    def validate(self, overrides: Settings, member_ids: Iterable[str]) -> Config:
+        """Validate it together with one member's own settings, ``overrides``; return the result.
+
+        Raises `ConfigProblems` with all errors, and `DnslbError` if ``agents`` names an agent that
+        could not report to any member.
+        """
+        flags = ["-raft-insecure", "-election=raft", f"-raft-dir={STATE_DIR}"]
+        flags += [f"-instance-id={overrides['instance-identifier']}"]
+        flags += [f"-raft-address={overrides['raft-address']}"]
+        flags += [f"-agent={agent}" for agent in overrides.get("agents", ())]
+        environ = {ref: os.environ[ref] for ref, prefix in self._references if prefix == ENV}
+        local_paths = {
+            (ref, prefix): prefix + self._local_path(ref) for ref, prefix in self._references
+        }
+        # No line moves, so the errors' line numbers are those of the operator's files.
+        files = self._source.rewritten(partial(_replace_references, local_paths))
+        with tempfile.TemporaryDirectory() as directory:
+            write_copy(files, Path(directory))
+            try:
+                config = load_config([f"-cfg={directory}/{SETTINGS}", *flags], environ)
+            except ConfigProblems as error:
+                problems = (self._relocated(problem, directory) for problem in error.problems)
+                raise ConfigProblems(tuple(problems)) from error
+        non_members = set(config.agents).difference(member_ids)
+        if non_members and not overrides.get("agents") and config.healthd is None:
             raise DnslbError(
-                f"{path}: a host file cannot hold {ref} under that name; rename it to use only "
-                "ASCII letters, digits and underscores, and after the first character . or -"
+                f"{self._path}: the agents key lists {min(non_members)}, which is not a member of "
+                "this cluster and has no way to send its votes. Remove the agents key to let all "
+                "members vote"
             )
-        if name in GENERATED_FILES:
-            raise DnslbError(
-                f"{path}: the name of {ref} is reserved for the cluster's certificates; rename it"
-            )
-        if secrets_by_filename.get(name, content) != content:
-            raise DnslbError(
-                f"{path}: {ref}: another secret is also named {name}, and all secrets are "
-                "installed in one directory: rename one of them"
-            )
-        secrets_by_filename[name] = content
-        installed_path = toml_value(f"{FILE_PREFIX if prefix else ''}{ETC}/{SECRETS}/{name}")
+        return config
+
+    def _relocated(self, problem: Problem, directory: str) -> Problem:
+        def relocate(text: str) -> str:
+            text = text.replace(f"{directory}/{SETTINGS}", str(self._path))
+            return text.replace(directory, str(self._path.parent))
+
+        place, sentence, file = map(relocate, (problem.place, problem.sentence, problem.file))
+        return problem._replace(place=place, sentence=sentence, file=file)
+
+
+def write_copy(files: ConfigFiles, directory: Path) -> None:
+    """Write a configuration to a temporary directory, with an empty `HOST_SETTINGS` by default."""
+    for name in included_directories(files):
+        (directory / name).mkdir(parents=True, exist_ok=True)
+    host_texts = {HOST_SETTINGS: b""} if files.includes_host_settings else {}
+    for name, content in {**host_texts, **files.encoded()}.items():
+        (directory / name).write_bytes(content)
+
+
+def included_directories(files: ConfigFiles) -> list[Path]:
+    """Return the directories that a configuration needs, even if empty, with parents first."""
+    deepest = {*map(fixed_directory, files.include_entries), *(Path(n).parent for n in files.texts)}
+    return sorted({directory for path in deepest for directory in (path, *path.parents)})
+
+
+def _replace_references(values: Mapping[Reference, str], text: str) -> str:
+    for (ref, prefix), value in values.items():
         for quote in "\"'":
-            text = text.replace(f"{quote}{prefix}{ref}{quote}", installed_path)
-    rewritten_refs = _secret_references(tomllib.loads(text))
-    if not all(ref.startswith(f"{ETC}/{SECRETS}/") for ref, _ in rewritten_refs):
-        raise DnslbError(
-            f"{path}: cannot rewrite the key file paths for the cluster's hosts: write the "
-            "paths without escape sequences such as \\\\"
-        )
-    return text, secrets_by_filename
-
-
-def validate_shared_config(path: Path, overrides: Settings, member_ids: Iterable[str]) -> Config:
-    """Validate the shared configuration together with one member's own settings, ``overrides``.
-
-    Returns the result. Raises `ConfigProblems` with all errors, and `DnslbError` if ``agents``
-    names an agent that could not report to any member.
-    """
-    flags = [f"-cfg={path}", "-raft-insecure", "-election=raft"]
-    flags += [f"-raft-dir={STATE_DIR}", f"-instance-id={overrides['instance-identifier']}"]
-    flags += [f"-raft-address={overrides['raft-address']}"]
-    flags += [f"-agent={agent}" for agent in overrides.get("agents", ())]
-    document = tomllib.loads(_read_file(path).decode("utf-8-sig"))
-    env_names = {ref for ref, prefix in _secret_references(document) if prefix == ENV}
-    config = load_config(flags, {name: os.environ[name] for name in env_names})
-    non_members = set(config.agents).difference(member_ids)
-    if non_members and not overrides.get("agents") and config.healthd is None:
-        raise DnslbError(
-            f"{path}: the agents key lists {min(non_members)}, which is not a member of this "
-            "cluster and has no way to send its votes. Remove the agents key to let all "
-            "members vote"
-        )
-    return config
+            text = text.replace(f"{quote}{prefix}{ref}{quote}", toml_value(value))
+    return text
 
 
 def _read_file(path: Path) -> bytes:
@@ -148,11 +237,8 @@ def _read_env_secret(settings: Path, name: str) -> bytes:
     return value.encode()
 
 
-def _secret_references(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
-    """Yield the secrets that a TOML value refers to, as (path or variable name, prefix).
-
-    The prefix is "file:", "env:", or "" for a plain path.
-    """
+def _secret_references(value: Any, key: str = "") -> Iterator[Reference]:
+    """Yield the secrets that a TOML value refers to."""
     if isinstance(value, dict):
         for name, child in value.items():
             yield from _secret_references(child, name)
@@ -164,52 +250,3 @@ def _secret_references(value: Any, key: str = "") -> Iterator[tuple[str, str]]:
         yield reference, prefix + colon
     elif isinstance(value, str) and value and key in _FILE_SETTING_KEYS:  # ca = "" has no file.
         yield value, ""
-
-
-def override_settings(text: str, overrides: Settings, omit_keys: Sequence[str] = ()) -> str:
-    """Return the configuration ``text`` with the settings ``overrides`` at the top, replacing old
-    values.
-
-    The keys in ``omit_keys`` are removed. Raises `DnslbError` if the text cannot be rewritten
-    safely.
-    """
-    removed_keys = ("raft-bootstrap", *omit_keys)
-    overrides_text = "".join(f"{key} = {toml_value(value)}\n" for key, value in overrides.items())
-    new_text = f"{overrides_text}\n{_without_keys(text, (*overrides, *removed_keys)).lstrip()}"
-    expected_settings = {**tomllib.loads(text), **overrides}
-    for key in removed_keys:
-        expected_settings.pop(key, None)
-    try:
-        is_rewrite_correct = tomllib.loads(new_text) == expected_settings
-    except tomllib.TOMLDecodeError:
-        is_rewrite_correct = False
-    if not is_rewrite_correct:
-        host_keys = sorted({*overrides, *removed_keys} & tomllib.loads(text).keys())
-        raise DnslbError(
-            f"cannot rewrite the per-host settings in the configuration ({', '.join(host_keys)}). "
-            "Write each as key = value, not as a table"
-        )
-    return new_text
-
-
-def _without_keys(text: str, keys: Iterable[str]) -> str:
-    """Return valid TOML ``text`` without these top-level keys, whose values may span lines."""
-    lines = io.StringIO(text).readlines()  # Unlike `splitlines`, this splits only where TOML does.
-    line_by_path = locate_keys(text)
-    spans = []
-    for key in keys:
-        if numbers := [number for path, number in line_by_path.items() if path[:1] == (key,)]:
-            start = min(numbers) - 1
-            end = max(numbers)  # The line on which the last element begins.
-            while end < len(lines) and not _is_valid_toml("".join(lines[start:end])):
-                end += 1
-            spans.append(range(start, end))
-    return "".join(line for i, line in enumerate(lines) if not any(i in span for span in spans))
-
-
-def _is_valid_toml(text: str) -> bool:
-    try:
-        tomllib.loads(text)
-    except tomllib.TOMLDecodeError:
-        return False
-    return True

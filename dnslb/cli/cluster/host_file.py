@@ -18,12 +18,24 @@ from dnslb.net.system.file_io_timeouts import read_file
 FORMAT_VERSION = 1
 FILE_BYTES_MAX = 16 << 20
 SETTINGS = "dnslb.toml"
+HOST_SETTINGS = "host.toml"
 SECRETS = "secrets"
 AGENT_ENV = "agent.env"
 AGENT = "agent"
-INSTALLED_NAME_RE = re.compile(
-    rf"{re.escape(SETTINGS)}|{re.escape(AGENT_ENV)}|({SECRETS}|{AGENT})/[A-Za-z0-9_][A-Za-z0-9._-]*"
-)
+_KEY_FILE_RE = re.compile(rf"({SECRETS}|{AGENT})/[A-Za-z0-9_][A-Za-z0-9._-]*")
+_RESERVED_NAMES = (SECRETS, AGENT, AGENT_ENV, "state")
+
+
+def is_key_file(name: str) -> bool:
+    """Return whether ``name`` is a valid path for a secret or certificate in a host file."""
+    return _KEY_FILE_RE.fullmatch(name) is not None
+
+
+def is_config_file(name: str) -> bool:
+    """Return whether ``name`` is a valid path for a configuration file in a host file."""
+    parts = name.split("/")
+    is_below_directory = not {"", ".", ".."}.intersection(parts)
+    return is_below_directory and name.isprintable() and parts[0] not in _RESERVED_NAMES
 
 
 class HostFile(msgspec.Struct, frozen=True, kw_only=True):
@@ -83,7 +95,7 @@ def read(path: Path) -> HostFile:
             f"{path} was created by an incompatible release of dnslb: {error}"
         ) from error
     if host_file.format != FORMAT_VERSION or not all(
-        map(INSTALLED_NAME_RE.fullmatch, host_file.files)
+        is_key_file(name) or is_config_file(name) or name == AGENT_ENV for name in host_file.files
     ):
         raise DnslbError(
             f"{path} was created by an incompatible release of dnslb: install the same dnslb "

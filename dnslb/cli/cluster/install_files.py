@@ -10,6 +10,7 @@ from dnslb.config.syntax.errors import read_error_text
 from dnslb.errors import LocalError
 from dnslb.net.system.atomic_files import replace_file
 from dnslb.net.system.file_io_timeouts import sync_directory
+from dnslb.net.system.path_checks import exists
 
 
 def has_only_comments(path: Path) -> bool:
@@ -31,6 +32,20 @@ def read_installed_file(path: Path) -> bytes | None:
         return None
     except OSError as error:
         raise LocalError(read_error_text(path, error.strerror)) from error
+
+
+def back_up(path: Path) -> None:
+    """Keep a file's current content under a new name, and print that. Raises `LocalError`."""
+    backup_number = 1
+    backup_path = path.with_name(f"{path.name}.before")
+    while exists(backup_path):
+        backup_number += 1
+        backup_path = path.with_name(f"{path.name}.before-{backup_number}")
+    try:
+        backup_path.hardlink_to(path)
+    except OSError as error:
+        raise LocalError(f"cannot create {backup_path}: {error.strerror}") from error
+    print(f"Saved the previous {path.name} as {backup_path}.")
 
 
 class NewFile(NamedTuple):

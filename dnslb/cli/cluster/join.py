@@ -9,7 +9,6 @@ on a machine that is already set up.
 import os
 import re
 import tempfile
-import tomllib
 from pathlib import Path
 from typing import NamedTuple
 
@@ -19,12 +18,22 @@ import trio
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.codec import to_time
 from dnslb.api.messages import Status
+from dnslb.api.text import join_limited
 from dnslb.cli.cluster import certificate_renewal, host_file, systemd_and_address_checks
 from dnslb.cli.cluster.certificate_renewal import CA_FILES, InstallPlan
-from dnslb.cli.cluster.host_config import ETC, STATE_DIR, Settings, override_settings
-from dnslb.cli.cluster.host_file import SECRETS, SETTINGS, HostFile
+from dnslb.cli.cluster.config_files import ConfigFiles, Settings
+from dnslb.cli.cluster.host_config import ETC, STATE_DIR, included_directories, write_copy
+from dnslb.cli.cluster.host_file import (
+    HOST_SETTINGS,
+    SECRETS,
+    SETTINGS,
+    HostFile,
+    is_config_file,
+    is_key_file,
+)
 from dnslb.cli.cluster.install_files import (
     NewFile,
+    back_up,
     has_only_comments,
     read_installed_file,
     replace_files,
@@ -70,8 +79,7 @@ def join(path: Path, directory: Path | None, listen_address: str | None) -> None
     address of a host behind NAT.
     """
     file = host_file.read(path)
-    if listen_address is not None:
-        file = _with_listen_address(file, listen_address)
+    bind_address = None if listen_address is None else _parse_listen_address(file, listen_address)
     unit = "dnslb" if file.role == "member" else "dnslb-agent"
     if directory is None:
         service = SystemdService(unit)
@@ -81,9 +89,11 @@ def join(path: Path, directory: Path | None, listen_address: str | None) -> None
     _check_clock(file, path)
     _check_writable(target.etc)
     if file.role == "member":
-        _join_member(_with_relocated_paths(file, target.etc), target)
+        _join_member(file, _offered_config(file, target.etc, bind_address), target)
     else:
-        _join_agent(file, target)
+        # An agent opens no port.
+        address = bind_address.host if bind_address else file.address
+        _join_agent(msgspec.structs.replace(file, address=address), target)
     print(f"Delete {path} from this host now: it contains private keys.")
 
 
@@ -114,26 +124,15 @@ def _check_writable(etc_dir: Path) -> None:
         raise LocalError(f"{etc_dir} cannot be used: {error.strerror}") from error
 
 
-def _with_listen_address(file: HostFile, address: str) -> HostFile:
-    """Return the host file adjusted to the local ``address``.
-
-    Raises `DnslbError` if invalid.
-    """
-    is_member = file.role == "member"
+def _parse_listen_address(file: HostFile, text: str) -> Address:
+    default_port = split_address(file.address)[1] if file.role == "member" else 0
     try:
-        bind_address = host_port(split_address(file.address)[1] if is_member else 0).read(address)
+        address: Address = host_port(default_port).read(text)
     except ValueError:
         raise DnslbError(
-            f"--listen: expected a host or HOST:PORT, {describe_value(address)}"
+            f"--listen: expected a host or HOST:PORT, {describe_value(text)}"
         ) from None
-    if not is_member:  # An agent opens no port.
-        return msgspec.structs.replace(file, address=bind_address.host)
-    text = file.files[SETTINGS].decode()
-    overrides: dict[str, object] = {"raft-listen": str(bind_address)}
-    if "healthd-listen" in tomllib.loads(text):
-        overrides["healthd-listen"] = str(Address(bind_address.host, REPORT_PORT))
-    files_by_name = {**file.files, SETTINGS: override_settings(text, overrides).encode()}
-    return msgspec.structs.replace(file, files=files_by_name)
+    return address
 
 
 def _check_addresses(file: HostFile, settings: Settings, state_dirs: set[Path]) -> None:
@@ -189,15 +188,15 @@ def _is_set_up(file: HostFile, etc: Path, settings: Settings, member: SiblingMem
     return True
 
 
-def _validate_config(file: HostFile, etc_dir: Path) -> None:
+def _validate_config(file: HostFile, config: ConfigFiles, etc_dir: Path) -> None:
     """Validate the host file's configuration in a temporary directory.
 
     Raises `DnslbError` if invalid.
     """
     with tempfile.TemporaryDirectory() as name:
-        secrets_prefix = _escaped_prefix(etc_dir / SECRETS)
-        text = file.files[SETTINGS].replace(secrets_prefix, _escaped_prefix(Path(name, SECRETS)))
-        _install_files(InstallPlan({**file.files, SETTINGS: text}), Path(name), FileOwnership())
+        prefixes = _escaped_prefix(etc_dir / SECRETS), _escaped_prefix(Path(name, SECRETS))
+        write_copy(config.rewritten(lambda text: text.replace(*prefixes)), Path(name))
+        _install_files(InstallPlan(_key_files(file)), Path(name), FileOwnership())
         try:
             load_config([f"-cfg={name}/{SETTINGS}"], {})
         except ConfigProblems as error:
@@ -208,44 +207,71 @@ def _validate_config(file: HostFile, etc_dir: Path) -> None:
 # ------------------------------------------------------------------------------------- members
 
 
-def _join_member(file: HostFile, target: InstallTarget) -> None:
+def _offered_config(file: HostFile, etc_dir: Path, bind_address: Address | None) -> ConfigFiles:
+    """Return the configuration in a member's host file, adjusted to this host."""
+    names = sorted(filter(is_config_file, file.files), key=lambda name: name != SETTINGS)
+    # The host file of an earlier release has a combined configuration.
+    config = ConfigFiles({name: file.files[name].decode() for name in names}).split()
+    if bind_address is not None:
+        changes = {"raft-listen": str(bind_address)}
+        if "healthd-listen" in config.settings:
+            changes["healthd-listen"] = str(Address(bind_address.host, REPORT_PORT))
+        config = config.edited(changes)
+    if etc_dir == Path(ETC):
+        return config
+
+    def relocate(text: str) -> str:
+        text = text.replace(f"{ETC}/", _escaped_prefix(etc_dir))
+        return text.replace(f'"{STATE_DIR}"', toml_value(str(etc_dir / "state")))
+
+    return config.rewritten(relocate)
+
+
+def _key_files(file: HostFile) -> dict[str, bytes]:
+    return {name: content for name, content in file.files.items() if is_key_file(name)}
+
+
+def _join_member(file: HostFile, offered: ConfigFiles, target: InstallTarget) -> None:
     etc = target.etc
     service = target.service
-    text, settings = _read_settings(file, etc)
+    installed = _read_installed_config(file, offered, etc)
+    settings = installed.settings if installed else {}
     # A member that was set up by hand may have its Raft directory elsewhere.
     state_dirs = {target.state, Path(str(settings.get("raft-dir", target.state)))}
     siblings = {sibling.id: sibling for root in state_dirs for sibling in find_siblings(root)}
     has_state = file.id in siblings
     is_set_up = _is_set_up(file, etc, settings, siblings.get(file.id))
     has_moved = is_set_up and has_state and certificate_renewal.has_member_moved(file, settings)
-    if not is_set_up:
-        text = file.files[SETTINGS].decode()
-    elif has_moved or not has_state:
-        text = certificate_renewal.with_updated_addresses(file, text, has_state=has_state)
+    config = installed if installed and is_set_up else offered
+    if is_set_up and (has_moved or not has_state):
+        config = certificate_renewal.with_updated_addresses(config, offered, has_state=has_state)
     is_renewal = is_set_up or (
         not settings and certificate_renewal.trusts_cluster_ca(etc / CA_FILES["member"], file)
     )
-    plan = InstallPlan(file.files)
+    plan = InstallPlan({**_key_files(file), **config.encoded()})
     if is_renewal:
-        plan = certificate_renewal.plan_member_renewal(file, etc, text)
+        plan = certificate_renewal.plan_member_renewal(file, etc, config, offered)
     # Check the address first. If the host file was copied to the wrong machine, the next check
     # would wrongly advise moving another member's directory away.
-    _check_addresses(file, tomllib.loads(text), state_dirs)
+    _check_addresses(file, config.settings, state_dirs)
     _check_no_other_member(file, siblings)
     if not is_set_up:
-        _validate_config(file, etc)
+        _validate_config(file, offered, etc)
     if not is_set_up and settings.get("election") == "singleton":
         state_dir = Path(str(settings.get("state-dir", target.state)))
-        member_settings = tomllib.loads(text)
-        raft_dir = Path(str(member_settings.get("raft-dir", target.state)))
-        is_first_member = "raft-first-members" in member_settings
+        raft_dir = Path(str(config.settings.get("raft-dir", target.state)))
+        is_first_member = "raft-first-members" in config.settings
         hand_over(etc / SETTINGS, state_dir, raft_dir, service, is_first_member=is_first_member)
     if "raft-ca" in settings and (name := settings.get("instance-identifier", file.id)) != file.id:
         print(f"Warning: this host was set up as member {name}; it now becomes member {file.id}.")
-    if not is_renewal:
-        _back_up_replaced_files(plan, etc)
+    # Without the main file, the others were not read, and may be newer than the host file's.
+    if not is_set_up:
+        _back_up_replaced_files(InstallPlan(config.encoded()) if is_renewal else plan, etc)
+        for directory in included_directories(config):
+            _ensure_directory(etc / directory, 0o755)
     paths = _install_files(plan, etc, service.read_file_ownership() if service else FileOwnership())
     _print_installed_files(paths, plan, etc)
+    _print_extra_files(config, etc)
     _print_unmet_requirements(etc / SETTINGS)
     _start_member(file.id, target, paths)
     if has_moved:
@@ -259,7 +285,7 @@ def _start_member(member_id: str, target: InstallTarget, changed_paths: list[Pat
     path = target.etc / SETTINGS
     if service is None:
         is_running = is_in_use(target.state / member_id)
-        if is_running and path in changed_paths:
+        if is_running and {path, target.etc / HOST_SETTINGS}.intersection(changed_paths):
             print(f"{member_id} is already running. Restart it to load {path}.")
         elif is_running:
             print(f"{member_id} is already running. It picks up new certificates within a minute.")
@@ -272,22 +298,29 @@ def _start_member(member_id: str, target: InstallTarget, changed_paths: list[Pat
     _print_cluster_state(member_id)
 
 
-def _read_settings(file: HostFile, etc_dir: Path) -> tuple[str, Settings]:
-    """Return the configuration file that is installed on this host, as text and as parsed values.
+def _read_installed_config(
+    file: HostFile, offered: ConfigFiles, etc_dir: Path
+) -> ConfigFiles | None:
+    """Return the configuration that is installed on this host; None if it is missing or invalid.
 
-    Both are empty if the file is missing or invalid. If the host already belongs to this cluster,
-    an invalid file raises `DnslbError` instead, so that it is not overwritten.
+    If the host already belongs to this cluster, an invalid one raises `DnslbError` instead, so that
+    it is not overwritten. If only `HOST_SETTINGS` is missing, it is taken from ``offered``.
     """
+    if read_installed_file(etc_dir / SETTINGS) is None:
+        return None
+    is_in_cluster = certificate_renewal.trusts_cluster_ca(etc_dir / CA_FILES["member"], file)
     try:
-        text = (read_installed_file(etc_dir / SETTINGS) or b"").decode("utf-8-sig")
-        return text, tomllib.loads(text)
-    except (UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        if certificate_renewal.trusts_cluster_ca(etc_dir / CA_FILES["member"], file):
+        config = ConfigFiles.read(etc_dir / SETTINGS)
+    except ConfigProblems as error:
+        if is_in_cluster:
             raise DnslbError(
-                f"{etc_dir / SETTINGS} is not valid TOML: {error}. Correct it, or move it away to "
-                "install the one in the host file. Nothing was changed."
+                f"{error}\nCorrect this, or move {etc_dir / SETTINGS} away to install the "
+                "configuration in the host file. Nothing was changed."
             ) from error
-        return "", {}
+        return None
+    if is_in_cluster and config.includes_host_settings and HOST_SETTINGS not in config.texts:
+        return ConfigFiles({**config.texts, HOST_SETTINGS: offered.texts[HOST_SETTINGS]})
+    return config
 
 
 def _back_up_replaced_files(plan: InstallPlan, etc_dir: Path) -> None:
@@ -295,18 +328,8 @@ def _back_up_replaced_files(plan: InstallPlan, etc_dir: Path) -> None:
     for name, content in plan.new_files.items():
         path = etc_dir / name
         is_replaced = read_installed_file(path) not in (None, content)
-        if not is_replaced or (name == SETTINGS and has_only_comments(path)):
-            continue
-        backup_number = 1
-        backup_path = path.with_name(f"{path.name}.before")
-        while exists(backup_path):
-            backup_number += 1
-            backup_path = path.with_name(f"{path.name}.before-{backup_number}")
-        try:
-            backup_path.hardlink_to(path)
-        except OSError as error:
-            raise LocalError(f"cannot create {backup_path}: {error.strerror}") from error
-        print(f"Saved the previous {path.name} as {backup_path}.")
+        if is_replaced and not (name == SETTINGS and has_only_comments(path)):
+            back_up(path)
 
 
 def _install_files(plan: InstallPlan, etc_dir: Path, ownership: FileOwnership) -> list[Path]:
@@ -314,7 +337,7 @@ def _install_files(plan: InstallPlan, etc_dir: Path, ownership: FileOwnership) -
     new_files = []
     for name, content in plan.new_files.items():
         path = etc_dir / name
-        if path.parent == etc_dir:
+        if not is_key_file(name):
             _ensure_directory(etc_dir, 0o755)
             new_files.append(NewFile(path, content, SETTINGS_MODE, gid=ownership.gid))
         else:
@@ -324,20 +347,9 @@ def _install_files(plan: InstallPlan, etc_dir: Path, ownership: FileOwnership) -
     return replace_files(new_files)
 
 
-def _with_relocated_paths(file: HostFile, etc_dir: Path) -> HostFile:
-    """Return a member's host file with the paths in its configuration rewritten to lie under
-    ``etc_dir``.
-    """
-    if etc_dir == Path(ETC):
-        return file
-    text = file.files[SETTINGS].replace(f"{ETC}/".encode(), _escaped_prefix(etc_dir))
-    text = text.replace(f'"{STATE_DIR}"'.encode(), toml_value(str(etc_dir / "state")).encode())
-    return msgspec.structs.replace(file, files={**file.files, SETTINGS: text})
-
-
-def _escaped_prefix(directory: Path) -> bytes:
+def _escaped_prefix(directory: Path) -> str:
     """Return how a path below ``directory`` begins inside a quoted TOML string."""
-    return toml_value(f"{directory}/")[1:-1].encode()
+    return toml_value(f"{directory}/")[1:-1]
 
 
 def _ensure_directory(directory: Path, mode: int) -> None:
@@ -389,6 +401,19 @@ def _print_installed_files(changed_paths: list[Path], plan: InstallPlan, etc_dir
             f"replaced: {', '.join(plan.kept_files)}."
         )
         print("To install the host file's version, move the existing file away and run join again.")
+
+
+def _print_extra_files(config: ConfigFiles, etc_dir: Path) -> None:
+    """Warn of files that were already on this host, and that an ``include`` pattern matches."""
+    try:
+        installed = ConfigFiles.read(etc_dir / SETTINGS)
+    except ConfigProblems:
+        return  # `_print_unmet_requirements` prints the errors.
+    if extra_names := sorted(installed.texts.keys() - config.texts.keys()):
+        print(
+            "Warning: this member also includes files that are not in the host file: "
+            f"{join_limited(extra_names)}. Remove them, or copy them to all members."
+        )
 
 
 def _print_unmet_requirements(settings: Path) -> None:

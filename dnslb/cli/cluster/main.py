@@ -5,6 +5,7 @@ from pathlib import Path
 
 from dnslb.cli.cluster import manage_hosts
 from dnslb.cli.cluster.join import join
+from dnslb.cli.cluster.split import split
 from dnslb.cli.framework.arguments import Arguments, parse_arguments
 from dnslb.cli.framework.help_lookup import render_help, subpages_of
 from dnslb.cli.framework.help_pages import CLUSTER_PAGE
@@ -43,6 +44,8 @@ def _run_subcommand(subcommand: str, args: Arguments, usage: str) -> None:
     directory = args[CLUSTER_DIR_FLAG]
     if subcommand == "join":
         join(Path(args.single_positional("file", usage)), args[INSTALL_DIR_FLAG], args[LISTEN_FLAG])
+    elif subcommand == "split":
+        split(Path(args.single_positional("file", usage)))
     elif subcommand == "renew":
         manage_hosts.renew_certificates(args.args, settings, directory)
     elif subcommand == "move":

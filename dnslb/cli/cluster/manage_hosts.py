@@ -18,14 +18,9 @@ from dnslb.cli.certificates.ca import (
     create_files_exclusively,
 )
 from dnslb.cli.cluster import host_file
-from dnslb.cli.cluster.host_config import (
-    ETC,
-    STATE_DIR,
-    override_settings,
-    read_shared_config,
-    validate_shared_config,
-)
-from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, SECRETS, SETTINGS, HostFile
+from dnslb.cli.cluster.config_files import ConfigFiles
+from dnslb.cli.cluster.host_config import ETC, STATE_DIR, SharedConfig
+from dnslb.cli.cluster.host_file import AGENT, AGENT_ENV, HOST_SETTINGS, SECRETS, HostFile
 from dnslb.cli.cluster.install_files import NewFile, replace_files
 from dnslb.cli.cluster.inventory import HOSTS_NAME, ClusterInventory, parse_agents, parse_members
 from dnslb.cli.cluster.loopback_settings import loopback_warnings
@@ -38,6 +33,7 @@ from dnslb.net.listeners import join_address
 from dnslb.net.system.path_checks import exists
 
 REPORT_PORT = 8443
+_BOOTSTRAP_KEYS = ("raft-bootstrap", "raft-first-members")
 HEALTHD_TLS_COPY_NAMES = {
     "ca.crt": "healthd-ca.crt",
     "raft.crt": "healthd.crt",
@@ -188,7 +184,7 @@ def remove_hosts(host_ids: Sequence[str], directory: Path) -> None:
         if name in old_inventory.members:
             print(f"  on another member: dnslbctl raft remove-server {name}")
         if old_inventory.voting:
-            print(f"  on all members: remove {name} from `agents`, and run dnslbctl reload")
+            print(f"  on all members: remove {name} from `agents`, and run dnslbctl reload --all")
         print(f"  on {name}, if it still exists: stop dnslb, and delete its keys and its state")
         if exists(_host_file_path(name)):
             print(f"  here: delete {_host_file_path(name)}")
@@ -228,7 +224,7 @@ class _HostFileBuilder:
     def __init__(self, inventory: ClusterInventory, directory: Path) -> None:
         self._cluster = inventory
         self._directory = directory
-        self._text, self._key_files = read_shared_config(Path(inventory.settings))
+        self._shared = SharedConfig(Path(inventory.settings))
         # When the most recently issued certificate expires.
         self._certificate_expires_at: datetime | None = None
         # What a member needs besides its host file; known after `check_preconditions`.
@@ -243,12 +239,18 @@ class _HostFileBuilder:
         for name in host_ids:
             if exists(path := _host_file_path(name)) or path.is_symlink():
                 raise DnslbError(f"{path} already exists: move it away first")
-        member_settings = self._member_settings(next(iter(self._cluster.members)))
-        path = Path(self._cluster.settings)
-        config = validate_shared_config(path, member_settings, self._cluster.members)
+        member_files = self._config_files(next(iter(self._cluster.members)))
+        voting = {"agents": member_files.settings["agents"]} if self._cluster.voting else {}
+        own_settings = self._member_settings(next(iter(self._cluster.members)))
+        config = self._shared.validate({**own_settings, **voting}, self._cluster.members)
         self._requirements = host_requirements(config)
         self._warnings = [*loopback_warnings(config, self._cluster.members.values())]
-        override_settings(self._text, member_settings)
+        if ignored_keys := self._shared.ignored_keys:
+            self._warnings.append(
+                f"Warning: each host gets its own {HOST_SETTINGS}, without these keys of the one "
+                f"here: {', '.join(ignored_keys)}. If all members need them, move them to "
+                f"{self._cluster.settings}."
+            )
 
     def create_host_files(self, host_ids: Sequence[str]) -> None:
         """Create all of the host files or none, then save the inventory. Raises `DnslbError`."""
@@ -295,7 +297,9 @@ class _HostFileBuilder:
         host, _ = split_host_port(address)
         keypair = authority.issue_in_memory(CertificateRequest(name, "member", (host,)))
         self._certificate_expires_at = keypair.expires_at
-        files = {f"{SECRETS}/{filename}": content for filename, content in self._key_files.items()}
+        files = {
+            f"{SECRETS}/{key}": content for key, content in self._shared.secrets_by_name.items()
+        }
         files[f"{SECRETS}/ca.crt"] = authority.certificate_pem
         files[f"{SECRETS}/raft.crt"] = keypair.cert_pem
         files[f"{SECRETS}/raft.key"] = keypair.key
@@ -304,7 +308,7 @@ class _HostFileBuilder:
             # pass the originals to the service only as the credentials of the Raft port.
             for source_name, copy_name in HEALTHD_TLS_COPY_NAMES.items():
                 files[f"{SECRETS}/{copy_name}"] = files[f"{SECRETS}/{source_name}"]
-        files[SETTINGS] = override_settings(self._text, self._member_settings(name)).encode()
+        files |= self._config_files(name).encoded()
         return HostFile(
             id=name,
             role="member",
@@ -315,8 +319,18 @@ class _HostFileBuilder:
             former_addresses=self._cluster.former_addresses.get(name, ()),
         )
 
+    def _config_files(self, name: str) -> ConfigFiles:
+        """Return a member's files. Only `HOST_SETTINGS` depends on the member."""
+        files = self._shared.files
+        # A copy of a member's files has the list that the operator maintains there.
+        has_current_agents = files.includes_host_settings and "agents" in files.settings
+        if self._cluster.voting and not has_current_agents:
+            files = files.edited({"agents": list(self._cluster.voting)})
+        given = {k: v for k, v in files.combined_settings.items() if k not in _BOOTSTRAP_KEYS}
+        return files.split(given | self._member_settings(name))
+
     def _member_settings(self, name: str) -> dict[str, object]:
-        """Return the member-specific settings that are added to the shared configuration."""
+        """Return the settings that the inventory determines for a member's `HOST_SETTINGS`."""
         hosts = self._cluster
         secret_dir = f"{ETC}/{SECRETS}"
         settings: dict[str, object] = {
@@ -332,7 +346,6 @@ class _HostFileBuilder:
             settings["raft-first-members"] = [f"{id_}={hosts.members[id_]}" for id_ in hosts.first]
         if hosts.voting:
             host, _ = split_host_port(hosts.members[name])
-            settings["agents"] = list(hosts.voting)
             settings["healthd-listen"] = join_address(host, REPORT_PORT)
             names = zip(("ca", "crt", "key"), HEALTHD_TLS_COPY_NAMES.values(), strict=True)
             settings.update({f"healthd-{suffix}": f"{secret_dir}/{name}" for suffix, name in names})

@@ -34,6 +34,7 @@ PAGES = {
         pages.CLUSTER_RENEW_PAGE,
         pages.CLUSTER_MOVE_PAGE,
         pages.CLUSTER_REMOVE_PAGE,
+        pages.CLUSTER_SPLIT_PAGE,
         pages.PKI_PAGE,
         pages.PKI_INIT_PAGE,
         pages.PKI_ISSUE_PAGE,

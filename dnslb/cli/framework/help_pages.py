@@ -119,8 +119,8 @@ CLUSTER_PAGE = HelpPage(
     "COMMAND [OPTIONS]",
     "set up and maintain the hosts of a Raft cluster",
     "Set up a Raft cluster with one host file (ID.dnslb) per host, which contains its "
-    "configuration, certificate and keys. Run 'join' on the hosts, and all other commands on the "
-    "machine that keeps the CA.",
+    "configuration, certificate and keys. Run 'join' and 'split' on the hosts, and all other "
+    "commands on the machine that keeps the CA.",
     (
         "dnslb cluster new a=10.0.0.1 b=10.0.0.2 c=10.0.0.3 --config dnslb.toml",
         "sudo dnslb cluster join a.dnslb",
@@ -187,6 +187,16 @@ CLUSTER_REMOVE_PAGE = HelpPage(
     ("dnslb cluster remove c",),
     (options.CLUSTER_DIR_FLAG,),
     arg_kind="names",
+)
+CLUSTER_SPLIT_PAGE = HelpPage(
+    "cluster split",
+    "FILE",
+    "move this member's own settings to host.toml",
+    "Move this member's ID, addresses and certificate paths from its configuration FILE to "
+    "host.toml, and include that. FILE can then be the same on all members. Run this on each "
+    "member that has no host.toml; it needs no restart.",
+    ("sudo dnslb cluster split /etc/dnslb/dnslb.toml",),
+    arg_kind="files",
 )
 PKI_PAGE = HelpPage(
     "pki",

@@ -27,14 +27,18 @@ _READ_ATTEMPTS_MAX = 3
 _EXPECTED = 'expected a list of files or patterns, such as ["conf.d/*.toml"]'
 
 
-def read_files(path: Path, problems: ProblemCollector) -> list[TomlDocument] | None:
+def read_files(
+    path: Path, problems: ProblemCollector, optional: Path | None = None
+) -> list[TomlDocument] | None:
     """Return the file at ``path`` and those that it includes, or None after recording errors.
 
     If a file is replaced meanwhile, as when Kubernetes updates a volume, all are read again. A name
     that moves from one file to another could otherwise be missed.
+
+    The included file ``optional`` may be missing.
     """
     for _ in range(_READ_ATTEMPTS_MAX):
-        attempt = _ReadAttempt(path)
+        attempt = _ReadAttempt(path, optional)
         documents = attempt.read()
         if attempt.is_consistent():
             break
@@ -81,8 +85,9 @@ def merge_documents(documents: Sequence[TomlDocument], problems: ProblemCollecto
 class _ReadAttempt:
     """Reads the main file and its included files once."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, optional: Path | None) -> None:
         self._path = path
+        self._optional = optional
         self._budget = SizeBudget()
         # The version of each file just before it was read.
         self._version_by_path: dict[str, object] = {}
@@ -96,6 +101,13 @@ class _ReadAttempt:
             return []
         documents = [main]
         for path, location in self._list_included(main):
+            if Path(path) == self._optional and not os.path.lexists(path):
+                continue
+            if not path.isprintable():
+                self.errors.append(
+                    Problem(location, f"{path!a} has an unprintable name; rename it")
+                )
+                continue
             document = self._read_file(path)
             if isinstance(document, TomlDocument):
                 documents.append(document)

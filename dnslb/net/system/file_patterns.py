@@ -11,6 +11,7 @@ import errno
 import os
 import re
 from fnmatch import fnmatchcase
+from itertools import takewhile
 from pathlib import Path
 
 from dnslb.net.system.path_checks import is_dir
@@ -18,12 +19,17 @@ from dnslb.net.system.path_checks import is_dir
 MATCHES_MAX = 20_000
 _WILDCARD_RE = re.compile(r"[*?]|\[.+\]")
 _LEFTOVER_RE = re.compile(
-    r"(~|#|\.(bak|old|orig|rej|save|sw[op]|tmp|rpm(new|orig|save)|(dpkg|ucf)-[a-z]+))\Z"
+    r"(~|#|\.(bak|before(-\d+)?|old|orig|rej|save|sw[op]|tmp|rpm(new|orig|save)|(dpkg|ucf)-\w+))\Z"
 )
 
 
 def is_pattern(path: str) -> bool:
     return _WILDCARD_RE.search(path) is not None
+
+
+def fixed_directory(pattern: str) -> Path:
+    """Return the deepest directory of a pattern or path that has no wildcard. It must exist."""
+    return Path(*takewhile(lambda part: not is_pattern(part), Path(pattern).parent.parts))
 
 
 def expand_pattern(pattern: str, base: Path = Path()) -> list[str]:
@@ -39,10 +45,10 @@ def expand_pattern(pattern: str, base: Path = Path()) -> list[str]:
     if "**" in pattern:
         reason = "** is not supported; write * for each level of directories"
         raise OSError(errno.EINVAL, reason, str(whole_path))
-    parts = Path(pattern).parts
-    first_index = next((index for index, part in enumerate(parts) if is_pattern(part)), 0)
-    paths = [base.joinpath(*parts[:first_index])]
-    for index, part in enumerate(parts[first_index:], first_index):
+    start = fixed_directory(pattern)
+    parts = Path(pattern).relative_to(start).parts
+    paths = [base / start]
+    for index, part in enumerate(parts):
         wants_directories = index < len(parts) - 1
         entries = (entry for directory in paths for entry in _matching_entries(directory, part))
         paths = [entry for entry in entries if _may_be(entry, directory=wants_directories)]

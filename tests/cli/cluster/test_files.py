@@ -10,7 +10,8 @@ import trio
 import trustme
 
 from dnslb.cli.cluster import host_file, join, manage_hosts, single_instance_zone_handover
-from dnslb.cli.cluster.host_config import override_settings, read_shared_config
+from dnslb.cli.cluster.config_files import edit_text
+from dnslb.cli.cluster.host_config import SharedConfig
 from dnslb.config.load import load_config
 from dnslb.daemon.coordinators.carried_overrides import HANDOVER_FILE_NAME, Handover
 from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
@@ -135,7 +136,7 @@ def test_add_creates_a_host_file_and_renew_changes_only_certificates(
     run_cluster_command("add", "d=127.0.0.4")
     assert "dnslbctl raft add-voter d 127.0.0.4:3648" in capsys.readouterr().out
     run_cluster_command("join", "d.dnslb", "-dir", "d")
-    assert "raft-first-members" not in read_toml(workdir / "d/dnslb.toml")
+    assert "raft-first-members" not in read_toml(workdir / "d/host.toml")
     run_cluster_command("join", "a.dnslb", "-dir", "a")
     files_before = read_files(workdir / "a")
     run_cluster_command("renew", "a", "d")
@@ -164,7 +165,7 @@ def test_add_creates_a_host_file_and_renew_changes_only_certificates(
         ("new a -cfg dnslb.toml", "expected ID=HOST, such as fra-1=10.0.0.1, found 'a'"),
         ("new ../a=127.0.0.1 -cfg dnslb.toml", "expected ID=HOST"),
         ("new a=127.0.0.1 -cfg none.toml", "none.toml (no such file"),
-        ("new a=127.0.0.1 -cfg keys/tsig.key", "is not valid TOML"),
+        ("new a=127.0.0.1 -cfg keys/tsig.key", "tsig.key:1: invalid TOML"),
         ("new a=127.0.0.1 -cfg dnslb.toml -debug", "unknown flag '-debug'"),
         ("nwe", "did you mean new?"),
         ("add d=127.0.0.4", "pki/cluster.json does not exist"),
@@ -239,12 +240,12 @@ def test_replaced_setting_may_span_lines(setting: str, newline: str) -> None:
     before = '# \u2028 first\nnested = [\n  ["x"],\n]\n'.replace("\n", newline)
     after = "# second\nttl = 5\n[lb]\nagents = 1\n".replace("\n", newline)
     text = before + f"{setting}\n".replace("\n", newline) + after
-    assert override_settings(text, {"agents": ["c"]}) == f'agents = ["c"]\n\n{before}{after}'
+    assert edit_text(text, {"agents": ["c"]}) == f'agents = ["c"]\n\n{before}{after}'
 
 
 def test_rewrite_that_would_lose_another_setting_is_refused() -> None:
     with pytest.raises(DnslbError, match="cannot rewrite the per-host settings"):
-        override_settings("agents.a = 1\nttl = 5\nagents.b = 1\n", {"agents": ["c"]})
+        edit_text("agents.a = 1\nttl = 5\nagents.b = 1\n", {"agents": ["c"]})
 
 
 def test_secret_whose_name_join_would_reject_is_refused_at_once(
@@ -266,7 +267,7 @@ def test_paths_with_special_characters_stay_valid_toml(workdir: Path) -> None:
 
 def test_compose_overrides_top_level_keys_but_not_keys_in_tables() -> None:
     text = 'a = 1\nelection = "k8s"\n[octodns]\nelection = "theirs"\n'
-    assert tomllib.loads(override_settings(text, {"election": "raft", "b": ["x"]})) == {
+    assert tomllib.loads(edit_text(text, {"election": "raft", "b": ["x"]})) == {
         "a": 1,
         "election": "raft",
         "b": ["x"],
@@ -369,7 +370,7 @@ def test_other_cluster_is_detected_with_a_relocated_state_directory(
     workdir: Path, member_dir: Path, capsys: Capture
 ) -> None:
     (member_dir / "state").rename(workdir / "elsewhere")
-    path = member_dir / "dnslb.toml"
+    path = member_dir / "host.toml"
     path.write_text(path.read_text().replace(f"{member_dir}/state", f"{workdir}/elsewhere"))
     for name in "abc":
         (workdir / f"{name}.dnslb").unlink()
@@ -493,7 +494,7 @@ def test_join_backs_up_an_existing_configuration(workdir: Path) -> None:
     (workdir / "there/dnslb.toml").write_text('owner-id = "mine"\n')
     run_cluster_command("join", "a.dnslb", "-dir", "there")
     assert (workdir / "there/dnslb.toml.before").read_text() == 'owner-id = "mine"\n'
-    assert read_toml(workdir / "there/dnslb.toml")["instance-identifier"] == "a"
+    assert read_toml(workdir / "there/host.toml")["instance-identifier"] == "a"
 
 
 @pytest.mark.slow
@@ -671,6 +672,9 @@ def test_url_after_the_file_prefix_is_not_quoted(workdir: Path, capsys: Capture)
 def test_default_ca_is_copied_and_an_empty_ca_is_kept(tmp_path: Path) -> None:
     (ca_file := tmp_path / "internal.pem").write_text("certificate")
     (path := tmp_path / "shared.toml").write_text(f'ca = "{ca_file}"\n[lb.www]\nca = ""\n')
-    text, secrets = read_shared_config(path)
-    assert text == 'ca = "/etc/dnslb/secrets/internal.pem"\n[lb.www]\nca = ""\n'
-    assert secrets == {"internal.pem": b"certificate"}
+    shared = SharedConfig(path)
+    assert (
+        shared.files.texts["dnslb.toml"]
+        == 'ca = "/etc/dnslb/secrets/internal.pem"\n[lb.www]\nca = ""\n'
+    )
+    assert shared.secrets_by_name == {"internal.pem": b"certificate"}

@@ -44,7 +44,7 @@ def renew_and_list_changes(host: Path, name: str = "a") -> set[str]:
 
 
 def read_embedded_config(path: Path) -> str:
-    return host_file.read(path).files["dnslb.toml"].decode()
+    return host_file.read(path).files["host.toml"].decode()
 
 
 # -------------------------------------------------------------------------------------- renewal
@@ -128,13 +128,15 @@ def test_renewal_keeps_an_agent_port_certificate_of_another_ca(workdir: Path) ->
         ),
         ("secrets/ca.crt", "secrets/gone.crt", "gone.crt does not exist"),
         ('address = "127.0.0.1:3648"', "address = 1", "must be HOST:PORT"),
-        ("[lb]", "[lb", "is not valid TOML"),
+        ("[lb]", "[lb", "invalid TOML"),
     ],
 )
 def test_join_refuses_a_certificate_that_the_member_could_not_start_with(
     workdir: Path, member_dir: Path, old_text: str, text: str, error: str, capsys: Capture
 ) -> None:
-    replace_in_file(member_dir / "dnslb.toml", old_text, text)
+    replace_in_file(
+        member_dir / ("dnslb.toml" if old_text == "[lb]" else "host.toml"), old_text, text
+    )
     run_cluster_command("renew", "a")
     assert error in run_failing_join(workdir, "a.dnslb", capsys)
 
@@ -177,14 +179,16 @@ def test_move_changes_only_the_address_and_outdates_the_old_file(
     workdir: Path, member_dir: Path, capsys: Capture
 ) -> None:
     replace_in_file(member_dir / "dnslb.toml", "10.0.0.81", "10.0.0.82")
-    old_settings = read_toml(member_dir / "dnslb.toml")
+    shared_text = (member_dir / "dnslb.toml").read_text()
+    old_settings = read_toml(member_dir / "host.toml")
     (workdir / "a.dnslb").rename(workdir / "old.dnslb")
     run_cluster_command("move", "a=127.0.0.6")
     run_cluster_command("move", "a=127.0.0.7")
     run_cluster_command("join", "a.dnslb", "-dir", "there")
     assert "dnslbctl raft add-voter a 127.0.0.7:3648" in capsys.readouterr().out
     del old_settings["raft-first-members"]
-    assert read_toml(member_dir / "dnslb.toml") == {
+    assert (member_dir / "dnslb.toml").read_text() == shared_text
+    assert read_toml(member_dir / "host.toml") == {
         **old_settings,
         "raft-address": "127.0.0.7:3648",
     }
@@ -194,7 +198,7 @@ def test_move_changes_only_the_address_and_outdates_the_old_file(
 
 @pytest.mark.slow
 def test_member_moved_by_hand_is_renewed_after_move_records_it(member_dir: Path) -> None:
-    replace_in_file(member_dir / "dnslb.toml", 'address = "127.0.0.1', 'address = "127.0.0.7')
+    replace_in_file(member_dir / "host.toml", 'address = "127.0.0.1', 'address = "127.0.0.7')
     run_cluster_command("move", "a=127.0.0.7")
     assert renew_and_list_changes(member_dir) == {"raft.crt", "raft.key"}
 
@@ -211,7 +215,7 @@ def test_move_updates_the_agent_port_and_explains_a_lost_quorum(
         'raft-moved = ["127.0.0.1:3648=127.0.0.6:3648", "127.0.0.2:3659=127.0.0.7:3648"]' in output
     )
     run_cluster_command("join", "a.dnslb", "-dir", "a")
-    assert read_toml(workdir / "a/dnslb.toml")["healthd-listen"] == "127.0.0.6:8443"
+    assert read_toml(workdir / "a/host.toml")["healthd-listen"] == "127.0.0.6:8443"
     run_cluster_command("join", "far.dnslb", "-dir", "far")
     assert "https://127.0.0.6:8443" in (workdir / "far/agent.env").read_text()
 
@@ -275,7 +279,7 @@ def test_agent_port_at_the_members_host_name_listens_where_raft_does(
 ) -> None:
     new_cluster("-agent", "far")
     run_cluster_command("join", "a.dnslb", "-dir", "a")
-    replace_in_file(workdir / "a/dnslb.toml", '"127.0.0.1:', '"web-1:')
+    replace_in_file(workdir / "a/host.toml", '"127.0.0.1:', '"web-1:')
     config = load_config(["-cfg", "a/dnslb.toml", *flags], {})
     assert config.healthd is not None
     assert (config.healthd.listen.host, config.healthd.listen.port) == (listen_host, 8443)

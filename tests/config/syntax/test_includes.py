@@ -116,6 +116,13 @@ def test_broken_link_is_an_error(loader, tmp_path):
     assert problem.endswith("cannot read conf.d/a.toml (no such file or directory)")
 
 
+def test_file_name_that_is_not_text_is_an_error(loader, tmp_path):
+    write(tmp_path, os.fsdecode(b"conf.d/m\xfcller.toml"), site("a"))
+    (problem,) = loader.problems(MAIN)
+    assert problem.isascii()
+    assert problem.endswith("has an unprintable name; rename it")
+
+
 def test_pattern_without_matches_is_a_warning(loader, tmp_path):
     write(tmp_path, "conf.d/a.conf", site("a"))
     assert "dnslb.toml:1: include[0]: conf.d/*.toml matches no file" in loader.warnings(MAIN)

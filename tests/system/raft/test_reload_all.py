@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.dnslbctl.console.actions import submit
+from tests.dnslbctl.console.driver import ConsoleDriver, run_console
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.deployment import RaftDeployment
 from tests.system.raft.harness import Cluster
@@ -109,6 +111,22 @@ def test_website_is_added_without_a_notification_and_failover_continues(site: Si
     # The receiver works, and nothing was queued for it before the failover.
     cluster.wait(lambda: "192.0.2.3" in site.messages.read_text())
     assert SHOP not in site.messages.read_text()
+
+
+def test_console_on_a_follower_reloads_all_members(site: Site) -> None:
+    site.copy("shop.toml", site.shop_toml())
+
+    async def scenario(driver: ConsoleDriver) -> None:
+        await driver.press("colon")
+        await driver.write("Reload")
+        await driver.wait_text("dnslbctl reload --all")
+        await driver.press("enter")
+        await driver.wait_text("each member rereads its own files")
+        await submit(driver)
+        await driver.wait_text(f"adds {SHOP}")
+
+    run_console(site.cluster[site.follower].socket, scenario)
+    assert site.reload_events() == ["config-reloaded"] * 3
 
 
 def test_objection_of_one_member_changes_nothing_anywhere(site: Site) -> None:

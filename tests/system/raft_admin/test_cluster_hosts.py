@@ -1,7 +1,10 @@
 """Real members are moved, replaced and renewed with the commands of ``dnslb cluster``."""
 
 import json
+import os
 import re
+import subprocess
+import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
@@ -15,6 +18,7 @@ from tests.system import daemons
 from tests.system.ports import free_port
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.servers.named import StartNamed
+from tests.system.upgrades.releases import PREVIOUS_RELEASE, extract_source
 from tests.system.waiting import wait_for
 
 pytestmark = pytest.mark.slow
@@ -126,6 +130,39 @@ def test_renewal_works_after_a_move_and_a_replacement(hosts: list[Host]) -> None
     host_a.stop()
     # This needs a quorum, which only the two renewed members can form.
     wait_for(lambda: hosts, lambda: host_b.try_raft_command("barrier"))
+
+
+def test_cluster_of_the_previous_release_is_split_and_then_changed_in_two_steps(
+    hosts: list[Host], tmp_path: Path
+) -> None:
+    members = hosts[:3]
+    old_source = extract_source(PREVIOUS_RELEASE, tmp_path / "previous")
+
+    def run_old_cluster_command(*args: str) -> None:
+        command = [sys.executable, "-c", "from dnslb.cli.main import cli; cli()", "cluster", *args]
+        subprocess.run(command, env={**os.environ, "PYTHONPATH": str(old_source)}, check=True)
+
+    Path("all.toml").write_text('owner-id = "tests"\nport = 0\nraft-profile = "wan"\n')
+    addresses = {host.name: f"127.0.0.1:{free_port()}" for host in members}
+    run_old_cluster_command("new", *map("=".join, addresses.items()), "-cfg", "all.toml")
+    for host in members:
+        run_old_cluster_command("join", f"{host.name}.dnslb", "-dir", str(host.directory))
+        assert not (host.directory / "host.toml").exists()
+        host.start()
+    wait_for(lambda: hosts, lambda: all(h.voter_addresses() == addresses for h in members))
+
+    paths = [host.directory / "dnslb.toml" for host in members]
+    for path in paths:
+        run_cluster_command("split", str(path))
+    (shared_text,) = {path.read_text() for path in paths}
+    for path in paths:
+        path.write_text(f'{shared_text}[lb]\n"shop.example" = ["none://192.0.2.1:80"]\n')
+    reload_all = partial(daemons.run_dnslbctl, members[0].directory / "s", "reload", "--all")
+    # Wait until the members have a leader, and are all connected to it.
+    wait_for(lambda: hosts, lambda: reload_all("--check").returncode == 0)
+    result = reload_all()
+    assert "adds shop.example" in result.stdout, result.stderr
+    assert "restart" not in result.stdout
 
 
 def test_member_keeps_the_earlier_ttl_and_the_history_of_the_single_instance(
