@@ -23,7 +23,7 @@ from tests.deploy.routine_site import (
     running_site,
 )
 from tests.repository import ROOT
-from tests.system.provider_setups import StartNamed, start_named
+from tests.system.provider_setups import ZONE, StartNamed, start_named
 from tests.system.servers.named import key_statement
 from tests.system.upgrades.releases import PREVIOUS_RELEASE, extract_source
 
@@ -156,11 +156,21 @@ class Operator:
         for host in ("fra-2", "fra-3"):
             self._install(host, self._packages.current)
         # On a busy machine, heartbeats are late.
-        sed = """sed() { command sed -e '1i raft-profile = "wan"' "$1" -e "$2" "$3"; }"""
-        output = self._run_next_block("cluster new", sed)
+        wan = """dnslb() { sed -i '1i raft-profile = "wan"' dnslb.toml; command dnslb "$@"; }"""
+        output = self._run_next_block("cluster new", wan)
         assert "the program /etc/dnslb/notify" in output
         assert "cannot be run" not in output
         self._wait_for_voters("fra-1", 3)
+
+    def change_cluster(self) -> None:
+        site = self._site
+        name = f"shop.{ZONE}"
+        table = f'[lb."{name}"]\nendpoints = ["tcp://{WWW_IPS[0]}:80"]'
+        site.run("admin", f"echo '{table}' >>dnslb.toml")
+        message_count = len(site.messages)
+        assert f"adds {name}" in self._run_next_block("reload --all")
+        site.wait_published(name, WWW_IPS[0])
+        assert not [m for m in site.messages[message_count:] if m["state"] == "firing"]
 
     def lose_first_host(self) -> None:
         site = self._site
@@ -204,6 +214,7 @@ def test_failover_and_paging_work_after_each_routine_task(site: Site, packages: 
         operator.take_name_down,
         operator.rotate_key,
         operator.move_to_three_members,
+        operator.change_cluster,
     ):
         run_task()
         site.wait_healthy("fra-1")

@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from dnslb.api.text import join_words
 from dnslb.cli.cluster.config_files import ConfigFiles, Settings, is_host_setting
 from dnslb.cli.cluster.host_file import (
     HOST_SETTINGS,
@@ -125,16 +126,23 @@ class SharedConfig:
 
     def _local_path(self, ref: str) -> str:
         """Return where this machine has a file that the configuration refers to."""
-        if Path(ref).parent != Path(ETC, SECRETS) or os.path.exists(ref):
+        if Path(ref).parent != Path(ETC, SECRETS):
             return ref
         name = Path(ref).name
-        for path in (self._path.parent / name, self._path.parent / SECRETS / name):
-            if exists(path):
-                return str(path)
-        raise DnslbError(
-            f"{self._path} refers to {ref}, which this machine lacks or cannot read: copy it from "
-            f"a member to {self._path.parent / name}"
-        )
+        candidates = (Path(ref), self._path.parent / name, self._path.parent / SECRETS / name)
+        paths = [path for path in candidates if os.path.exists(path)]
+        if not paths:
+            raise DnslbError(
+                f"{self._path} refers to {ref}, which this machine lacks or cannot read: copy it "
+                f"from a member to {self._path.parent / name}"
+            )
+        # This machine may run a dnslb of its own, with another key of the same name.
+        if len(set(map(_read_file, paths))) > 1:
+            raise DnslbError(
+                f"{self._path} refers to {ref}, but {join_words([str(p) for p in paths])} differ: "
+                "write the path of the one that the members need"
+            )
+        return str(paths[0])
 
     def validate(self, overrides: Settings, member_ids: Iterable[str]) -> Config:
         """Validate it together with one member's own settings, ``overrides``; return the result.

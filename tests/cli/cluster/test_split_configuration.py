@@ -89,6 +89,11 @@ def test_new_member_can_be_added_from_a_copy_of_a_members_files(
     assert f"copy it from a member to {workdir}/tsig.key" in capsys.readouterr().err
     (workdir / "tsig.key").write_text(TSIG_KEY)
     (workdir / "ACME").write_text("s3cret-token")
+    (workdir / "secrets").mkdir()
+    (workdir / "secrets/ACME").write_text("another-token")
+    run_cluster_command("add", "d=127.0.0.4", exit_code=1)
+    assert "secrets/ACME differ" in capsys.readouterr().err
+    (workdir / "secrets/ACME").unlink()
     (workdir / "host.toml").write_text('instance-identifier = "a"\nport = 9\n')
     run_cluster_command("add", "d=127.0.0.4")
     assert "without these keys of the one here: port." in capsys.readouterr().out
