@@ -5,11 +5,11 @@ consecutive files. Periods in which dnslb was not running have no state.
 """
 
 from collections.abc import Iterable
+from operator import attrgetter
 
 import msgspec
 
-from dnslb.api.legacy_text import OTHER_PRIORITY_SUFFIX
-from dnslb.api.servers import is_spare
+from dnslb.api.legacy_text import is_service_failure
 from dnslb.errors import InvalidValue
 from dnslb.journal.codec.line_format import (
     AnyLine,
@@ -23,6 +23,7 @@ from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.views.status import LoadBalancerState
 from dnslb.model.votes.availability import DrainPeriod, RecordedState, StateTransition, Timelines
 from dnslb.model.votes.health import VerdictState
+from dnslb.model.votes.spares import is_expected_failure, is_spare_gap
 
 _HEALTH_BY_LB_STATE: dict[LoadBalancerState, VerdictState] = {
     "healthy": "up",
@@ -33,10 +34,7 @@ _HEALTH_BY_LB_STATE: dict[LoadBalancerState, VerdictState] = {
 _IPV4_ID = "IPv4"
 """Stands for all IPv4 addresses of a dual-stack name, in place of an endpoint's id."""
 _OUTAGE_S_MIN = 0.001
-_SPARE_GAP_S = 60.0
-"""A replica's check counts as failed whenever its name has no primary, as at startup or during a
-switchover. For up to this long, that is no outage of the replica.
-"""
+_get_condition = attrgetter("state", "is_drained", "is_service_failure")
 
 
 class HealthChange(msgspec.Struct, array_like=True, gc=False):
@@ -52,6 +50,8 @@ class HealthChange(msgspec.Struct, array_like=True, gc=False):
     since_wall: float = 0.0
     """When the state began, which may be before the file."""
     is_drained: bool = False
+    is_service_failure: bool = False
+    """Whether it is down in a way that no replica's role can explain."""
 
 
 def name_health(line: LoadBalancerLine) -> RecordedState:
@@ -120,8 +120,17 @@ class HealthChangeCollector:
         state: RecordedState = line.state
         if line.state == "down":
             self._failed_by_lb.setdefault(lb.name, {})[line.id] = line
-            state = "spare" if _is_expected_failure(line, lb.state) else "down"
-        self._add(HealthChange(lb.wall, lb.name, line.id, state, line.since_wall, is_drained))
+            is_expected = is_expected_failure(
+                line.reason,
+                line.counts_as,
+                lb.state,
+                is_published=line.published,
+                has_override=line.override is not None,
+            )
+            state = "spare" if is_expected else "down"
+        change = HealthChange(lb.wall, lb.name, line.id, state, line.since_wall, is_drained)
+        change.is_service_failure = state == "down" and is_service_failure(line.reason)
+        self._add(change)
 
     def _remove(self, wall: float, lb: str, endpoint_ids: Iterable[str]) -> None:
         for endpoint_id in endpoint_ids:
@@ -132,23 +141,12 @@ class HealthChangeCollector:
     def _add(self, change: HealthChange) -> None:
         latest_by_endpoint = self._latest_by_lb.setdefault(change.lb, {})
         latest = latest_by_endpoint.get(change.endpoint_id)
-        if latest is None or (latest.state, latest.is_drained) != (change.state, change.is_drained):
+        if latest is None or _get_condition(latest) != _get_condition(change):
             # Further digits would only enlarge the responses to other members.
             change.wall = round(change.wall, 3)
             change.since_wall = round(change.since_wall, 3)
             latest_by_endpoint[change.endpoint_id] = change
             self.changes.append(change)
-
-
-def _is_expected_failure(line: EndpointLine, lb_state: LoadBalancerState) -> bool:
-    """Return whether a failed check is a spare's, or tests a role that its server does not have."""
-    return line.reason.endswith(OTHER_PRIORITY_SUFFIX) or is_spare(
-        line.state,
-        line.counts_as,
-        lb_state,
-        is_published=line.published,
-        has_override=line.override is not None,
-    )
 
 
 class TimelineBuilder:
@@ -160,6 +158,8 @@ class TimelineBuilder:
         self._since_wall = since_wall
         # The timelines that have a state at present, by load balancer and endpoint id.
         self._open_timelines: dict[tuple[str, str], list[StateTransition]] = {}
+        # The endpoints whose service has failed at some time in their present down period.
+        self._failed_services: set[tuple[str, str]] = set()
         self._drain_starts: dict[tuple[str, str], float] = {}
         self._ended_drains: list[DrainPeriod] = []
         self._last_step_wall = since_wall
@@ -190,8 +190,10 @@ class TimelineBuilder:
         elif timeline is None:
             timelines_by_endpoint = self.timelines_by_lb.setdefault(change.lb, {})
             timeline = timelines_by_endpoint.setdefault(change.endpoint_id, [])
+        has_service_failed = self._track_service_failure(key, change)
         if timeline:
-            _close_spare_gap(timeline, change)
+            if not has_service_failed:
+                _close_spare_gap(timeline, change)
             last_wall, last_state = timeline[-1]
             if change.state == last_state:
                 return
@@ -212,6 +214,15 @@ class TimelineBuilder:
             self._open_timelines.pop(key, None)
         else:
             self._open_timelines[key] = timeline
+
+    def _track_service_failure(self, key: tuple[str, str], change: HealthChange) -> bool:
+        """Return whether the service had failed in the down period before ``change``."""
+        has_failed = key in self._failed_services
+        if change.is_service_failure:
+            self._failed_services.add(key)
+        elif change.state != "down":
+            self._failed_services.discard(key)
+        return has_failed
 
     def _end_drain(self, key: tuple[str, str], end_wall: float) -> None:
         start_wall = self._drain_starts.pop(key)
@@ -246,13 +257,13 @@ class TimelineBuilder:
 def _close_spare_gap(timeline: list[StateTransition], change: HealthChange) -> None:
     """Count the brief failure that ``change`` ends as spare time, if only the name had changed."""
     start_wall, state = timeline[-1]
-    if state != "down" or change.state == "down" or change.wall - start_wall > _SPARE_GAP_S:
+    if state != "down" or change.state == "down":
         return
     earlier_state = timeline[-2][1] if len(timeline) > 1 else None
-    if earlier_state == "spare":
+    if is_spare_gap(earlier_state, change.wall - start_wall, change.state):
         timeline.pop()
-    elif change.state == "spare" and earlier_state != "up":
-        timeline[-1] = start_wall, "spare"
+        if earlier_state != "spare":
+            timeline.append((start_wall, "spare"))
 
 
 def _start_of_last_run(timeline: list[StateTransition]) -> int:

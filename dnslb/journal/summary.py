@@ -29,7 +29,7 @@ from dnslb.model.votes.availability import Withdrawal
 
 log = logging.getLogger(__name__)
 
-FORMAT_VERSION = 6
+FORMAT_VERSION = 7
 """Increase this whenever a summary of the same file would differ."""
 _PAUSE_S_MIN = 30.0
 """A process that stands still for this long, as in a paused VM, has no data for that time."""

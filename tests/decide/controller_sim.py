@@ -174,6 +174,8 @@ class ControllerSim:
         self._write_failure: Failure | None = None
         self._ticket_count = 0
         self._votes_by_agent: dict[str, dict[str, int]] = {}
+        self.failure_text = "connection refused"
+        """The reason that the agents give for each down vote."""
 
     @property
     def status(self) -> ControllerStatus:
@@ -397,7 +399,7 @@ class ControllerSim:
         vote_bytes = bytes(
             votes_by_host.get(m.url, votes_by_host.get(m.host, UNKNOWN)) for m in monitors.monitors
         )
-        reasons_by_index = {i: "connection refused" for i, v in enumerate(vote_bytes) if v == DOWN}
+        reasons_by_index = {i: self.failure_text for i, v in enumerate(vote_bytes) if v == DOWN}
         report = Report(
             agent,
             monitors,

@@ -15,10 +15,13 @@ from tests.journal.recorded import attach_recorder
 NAME = "db.example.org"
 PRIMARY, REPLICA = "192.0.2.21", "192.0.2.22"
 DATABASE = make_balancer(NAME, PRIMARY, REPLICA, enough=1)
+WRONG_ROLE = "the Redis server is a replica"
 
 
 def start(directory: Path, lb: LoadBalancer = DATABASE) -> ControllerSim:
-    return attach_recorder(ControllerSim(settings(lb)), directory).start()
+    sim = attach_recorder(ControllerSim(settings(lb)), directory)
+    sim.failure_text = WRONG_ROLE
+    return sim.start()
 
 
 def hold(sim: ControllerSim, seconds: float, votes: dict[str, str]) -> None:
@@ -60,6 +63,27 @@ async def test_replica_counts_as_down_while_its_name_stays_down(tmp_path: Path) 
     hold(sim, 70, {PRIMARY: "down"})
     hold(sim, 10, {PRIMARY: "up"})
     assert (await by_server(tmp_path, sim))[REPLICA]["down_seconds"] == pytest.approx(70, abs=2)
+
+
+async def test_server_that_fails_beside_enough_others_is_down_throughout(tmp_path: Path) -> None:
+    sim = start(tmp_path)
+    sim.failure_text = "connection refused"
+    hold(sim, 70, {PRIMARY: "up", REPLICA: "up"})
+    hold(sim, 600, {REPLICA: "down"})
+    row = (await by_server(tmp_path, sim))[REPLICA]
+    assert row["down_seconds"] == pytest.approx(600, abs=10)
+    assert [outage["ended_at"] for outage in row["recent_outages"]] == [None]
+
+
+async def test_brief_failure_of_a_replica_is_an_outage(tmp_path: Path) -> None:
+    sim = start(tmp_path)
+    hold(sim, 20, {PRIMARY: "up", REPLICA: "down"})
+    sim.failure_text = "timed out after 2 s"
+    hold(sim, 30, {})
+    sim.failure_text = WRONG_ROLE
+    hold(sim, 20, {})
+    row = (await by_server(tmp_path, sim))[REPLICA]
+    assert (row["outages"], row["down_seconds"]) == (1, pytest.approx(30, abs=2))
 
 
 async def test_withdrawal_time_of_a_server_that_becomes_a_spare_is_kept(tmp_path: Path) -> None:

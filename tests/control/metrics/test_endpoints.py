@@ -16,6 +16,7 @@ from tests.doubles.operations import (
     SINGLETON_CLUSTER,
     ep,
     make_change,
+    make_lb_config,
     make_lb_view,
     make_status,
 )
@@ -117,3 +118,51 @@ async def test_checks_with_different_secrets_are_numbered_without_a_digest(daemo
     samples = parse_samples("".join(family.text() for family in metrics))
     labels = [endpoint for _, endpoint, _ in samples[f"dnslb_endpoint_{suffix}"]]
     assert labels == [f"{url}?redacted", f"{url}?redacted (2)"]
+
+
+def database(primary_state: str, replica_state: str, reason: str = "HTTP 503") -> LoadBalancerView:
+    """Return a name that needs one address, and publishes the first one."""
+    primary = ep(f"tcp://{UP_ADDRESS}:80", primary_state)
+    replica = ep(f"tcp://{DOWN_ADDRESS}:80", replica_state)._replace(reason=reason, published=False)
+    state = "healthy" if "up" in (primary_state, replica_state) else "down"
+    return make_lb_view(NAME, primary, replica, state=state, config=make_lb_config(enough=1))
+
+
+def replica_totals(daemon: Daemon) -> tuple[float, ...]:
+    metrics = ("outages_total", "down_seconds_total")
+    return tuple(daemon.metric_values(metric)[DOWN_ADDRESS] for metric in metrics)
+
+
+async def test_replica_has_no_downtime_at_startup_or_in_a_switchover(daemon) -> None:
+    for duration_s, states in (
+        (3, ("unknown", "down")),
+        (600, ("up", "down")),
+        (20, ("down", "down")),
+        (600, ("down", "up")),
+    ):
+        await daemon.publish_status(duration_s, database(*states))
+        assert replica_totals(daemon) == (0, 0)
+
+
+async def test_replica_counts_as_down_while_its_name_stays_down(daemon) -> None:
+    await daemon.publish_status(600, database("up", "down"))
+    await daemon.publish_status(70, database("down", "down"))
+    assert replica_totals(daemon) == (1, 70)
+    await daemon.publish_status(600, database("up", "down"))
+    assert replica_totals(daemon) == (1, 70)
+
+
+async def test_replica_that_does_not_respond_is_down(daemon) -> None:
+    await daemon.publish_status(600, database("up", "down"))
+    await daemon.publish_status(30, database("up", "down", "connection refused"))
+    await daemon.publish_status(600, database("up", "down"))
+    assert replica_totals(daemon) == (1, 30)
+
+
+async def test_former_primary_has_an_outage_and_a_withdrawal(daemon) -> None:
+    withdrawal = replace(make_change("gone"), before=(DOWN_ADDRESS,), after=(UP_ADDRESS,))
+    withdrawal = replace(withdrawal, cause="health", applied_wall=NOW.wall + 10, state="applied")
+    await daemon.publish_status(10, database("down", "up"))
+    await daemon.publish_status(600, database("up", "down"), changes=(withdrawal,))
+    assert replica_totals(daemon) == (1, 0)
+    assert daemon.metric_values("withdrawals_total")[DOWN_ADDRESS] == 1

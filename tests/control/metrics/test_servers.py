@@ -79,6 +79,8 @@ async def test_each_server_has_its_state_and_the_number_of_names_in_dns() -> Non
 @pytest.mark.slow
 async def test_replica_is_a_spare_only_while_its_name_has_enough_addresses() -> None:
     sim = start(make_balancer(WWW, IP_1, IP_2, enough=1))
+    assert (IP_2, "down") in (await scrape(settle(sim, IP_2).status))["dnslb_server_state"]
+    sim.failure_text = "HTTP 503"
     samples = await scrape(settle(sim, IP_2).status)
     assert samples["dnslb_lb_state"] == {(WWW, "healthy"): 1}
     assert samples["dnslb_server_state"] == {(IP_1, "up"): 1, (IP_2, "spare"): 1}
@@ -90,6 +92,7 @@ async def test_replica_is_a_spare_only_while_its_name_has_enough_addresses() -> 
 
 async def test_replica_that_also_fails_in_another_name_is_down() -> None:
     sim = start(make_balancer(WWW, IP_1, IP_2, enough=1), make_balancer(API, IP_1, IP_2))
+    sim.failure_text = "HTTP 503"
     assert (IP_2, "down") in (await scrape(settle(sim, IP_2).status))["dnslb_server_state"]
 
 
