@@ -58,9 +58,9 @@ async def daemon(nursery) -> Daemon:
 
 
 def www_lb(state="up", **kwargs) -> LoadBalancerView:
-    return make_lb_view(
-        NAME, ep(f"tcp://{UP_ADDRESS}:80"), ep(f"tcp://{DOWN_ADDRESS}:80", state), **kwargs
-    )
+    endpoints = ep(f"tcp://{UP_ADDRESS}:80"), ep(f"tcp://{DOWN_ADDRESS}:80", state)
+    lb_state = "healthy" if state == "up" else "degraded"
+    return make_lb_view(NAME, *endpoints, state=lb_state, **kwargs)
 
 
 async def test_outages_and_failover_time_are_counted(daemon) -> None:

@@ -49,3 +49,47 @@ def test_unread_zone_is_counted() -> None:
 
 def test_redirected_status_lists_healthy_zones() -> None:
     assert sum(line.startswith("zone ") for line in page_of_35_zones(None)) == 21
+
+
+def test_unverified_zone_is_named_in_the_row_of_the_others() -> None:
+    last_line = page_of_35_zones(120, unverified="verification is off")[-1]
+    assert last_line.endswith("; c34.example unverified (verification is off)")
+
+
+def page_with_sites(width: int | None, *healthy_counts: int) -> list[str]:
+    """Return the page for 35 unverified zones, and sites of two addresses; the first is unused."""
+    zone = replace(VERIFIED_ZONE, unverified="verification is off")
+    zones = {f"c{i}.example": replace(zone, name=f"c{i}.example") for i in range(35)}
+    lb = make_lb_view("www.example.org", ep("tcp://192.0.2.1:80"))
+    message = status(make_status(lb, zones=zones))
+    message["sites"] = [
+        {
+            "name": f"dc{number}",
+            "names": 1,
+            "addresses": {"total": 2, "living": healthy_count},
+            "published_addresses": healthy_count if number else 0,
+            "override": None,
+        }
+        for number, healthy_count in enumerate(healthy_counts)
+    ]
+    lines = status_page(message, Terminal(width=width, colour=False, unicode=True))
+    return [" ".join(line.split()) for line in lines]
+
+
+def test_healthy_sites_and_unverified_zones_fit_15_lines_of_a_terminal() -> None:
+    lines = page_with_sites(80, *[2] * 8)
+    assert len(lines) <= 15
+    assert "sites dc0, dc1, dc2 and 5 more: all up; nothing published for dc0" in lines
+    assert " ".join(lines).endswith("; unverified (verification is off)")
+
+
+def test_site_with_a_failure_keeps_its_row_on_a_terminal() -> None:
+    lines = [line for line in page_with_sites(80, 2, 1, 2) if line.startswith("site")]
+    assert [line.partition(" up")[0] for line in lines] == [
+        "site dc1: 1 of 2",
+        "sites dc0, dc2: all",
+    ]
+
+
+def test_redirected_status_lists_healthy_sites() -> None:
+    assert sum(line.startswith("site ") for line in page_with_sites(None, 2, 2, 2)) == 3
