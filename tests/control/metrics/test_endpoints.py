@@ -89,7 +89,8 @@ async def test_an_endpoint_that_left_the_configuration_has_no_metrics(daemon) ->
     await daemon.publish_status(10, www_lb("down"), replace(www_lb(), name="mail.example.org"))
     await daemon.publish_status(10, www_lb("down", frozen="a defect"))
     assert daemon.metric_values("down_seconds_total") == {UP_ADDRESS: 0, DOWN_ADDRESS: 10}
-    await daemon.publish_status(10, make_lb_view(NAME, ep(f"tcp://{DOWN_ADDRESS}:80", "down")))
+    remaining = make_lb_view(NAME, ep(f"tcp://{DOWN_ADDRESS}:80", "down"), state="down")
+    await daemon.publish_status(10, remaining)
     assert daemon.metric_values("down_seconds_total") == {DOWN_ADDRESS: 20}
 
 

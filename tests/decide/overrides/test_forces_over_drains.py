@@ -5,8 +5,11 @@ from copy import replace
 
 import pytest
 
+from dnslb.api.codec import to_time
+from dnslb.api.servers import summarize_server
 from dnslb.control.request_parsing import parse_command
 from dnslb.control.serializers import active_command_messages, override_message
+from dnslb.control.servers import server_use
 from dnslb.decide.events_and_actions import CommandReceived, RespondToCommand
 from dnslb.decide.status.explanations import format_clear_command
 from dnslb.model.command_stamp import Stamp
@@ -89,6 +92,9 @@ def test_force_up_in_one_name_leaves_the_drain_in_effect_elsewhere():
     settle(reload(sim, *LBS, later_lb))
     assert suspended_by_name(sim) == {API: False, WWW: True, later_lb.name: False}
     assert [IP_1 in sim.dns(name) for name in (API, WWW, later_lb.name)] == [False, True, False]
+    views = sim.status.loadbalancers.values()
+    server = summarize_server(IP_1, [server_use(lb, lb.endpoints[0], to_time) for lb in views])
+    assert server["cause"].startswith(f'in {WWW}: forced up by ann (reason "test"), and drained')
 
 
 @pytest.mark.parametrize(

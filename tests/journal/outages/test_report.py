@@ -207,6 +207,7 @@ async def test_name_without_ipv4_is_partly_down(journal) -> None:
 
 async def test_replica_has_no_outage(journal) -> None:
     sim = ControllerSim(settings(make_balancer(WWW, A, B, enough=1)))
+    sim.failure_text = "the Redis server is a replica"
     attach_recorder(sim, journal).start()
     hold(sim, 90, {A: "up", B: "down"})
     for kind in ("name", "server"):
