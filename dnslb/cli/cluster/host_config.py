@@ -187,8 +187,8 @@ class SharedConfig:
 
 def write_copy(files: ConfigFiles, directory: Path) -> None:
     """Write a configuration to a temporary directory, with an empty `HOST_SETTINGS` by default."""
-    for name in included_directories(files):
-        (directory / name).mkdir(parents=True, exist_ok=True)
+    for subdirectory in included_directories(files):
+        (directory / subdirectory).mkdir(parents=True, exist_ok=True)
     host_texts = {HOST_SETTINGS: b""} if files.includes_host_settings else {}
     for name, content in {**host_texts, **files.encoded()}.items():
         (directory / name).write_bytes(content)
