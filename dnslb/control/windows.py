@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 from dnslb.api import messages
 from dnslb.api.codec import to_time
+from dnslb.model.acknowledgements import acks_by_incident
 from dnslb.model.grouping import group_by
 from dnslb.model.views.maintenance import maintenance_windows
 from dnslb.model.views.status import ControllerStatus, LoadBalancerView
@@ -16,11 +17,15 @@ _NAMES_SHOWN_MAX = 20
 def window_entries(status: ControllerStatus) -> Iterator[messages.StandingOrder]:
     """Yield the entry of each window in the list of overrides, the earliest first.
 
-    A scheduled drain is listed beyond its end, because it has then been missed.
+    A scheduled drain is listed beyond its end, because it has then been missed. An acknowledgement
+    is listed only while it applies.
     """
+    acks = acks_by_incident(status, status.at.wall).values()
     windows = status.operator.windows.values()
     for window in sorted(windows, key=lambda w: (w.start_wall, w.end_wall, w.kind, w.subject)):
         if window.kind != "drain" and window.has_ended(status.at.wall):
+            continue
+        if window.kind == "ack" and window not in acks:
             continue
         yield {
             "kind": "scheduled-drain" if window.kind == "drain" else window.kind,

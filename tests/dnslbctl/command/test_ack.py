@@ -43,7 +43,9 @@ def test_invalid_command_is_not_run(operations, cli, arguments, exit_code, text)
 
 
 @pytest.mark.parametrize(("changed_s", "is_shown"), [(-90, True), (-30, False)])
-def test_incidents_shows_who_has_taken_one_until_it_changes(operations, cli, changed_s, is_shown):
+def test_lists_show_who_has_taken_an_incident_until_it_changes(
+    operations, cli, changed_s, is_shown
+):
     ack = Window("ack", "5f0c", "", "restore", "kim", NOW_WALL - 60, NOW_WALL + 3600)
     incident = INCIDENT._replace(changed_wall=NOW_WALL + changed_s)
     operator = OperatorState(windows={ack.key: ack})
@@ -52,3 +54,4 @@ def test_incidents_shows_who_has_taken_one_until_it_changes(operations, cli, cha
     assert ("ack" in record) == is_shown
     assert ("[acknowledged by kim] 2 failed" in cli.ctl("incidents")[1]) == is_shown
     assert ('(reason "restore")' in cli.ctl("incidents", "5f0c")[1]) == is_shown
+    assert ("5f0c" in cli.ctl("overrides")[1]) == is_shown
