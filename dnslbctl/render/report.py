@@ -54,8 +54,9 @@ def _rows(report: Report) -> list[_Row]:
     """Return the outages and the periods without data, oldest first."""
     rows = [_Row(**outage) for outage in report["outages"]]
     rows += (_gap_row("", gap, "nothing was recorded") for gap in report["no_data"])
+    cause = "health unknown" if report["by"] == "name" else "health unknown, or only a spare"
     for uptime in report["uptime"]:
-        rows += (_gap_row(uptime["name"], gap, "health unknown") for gap in uptime["no_data"])
+        rows += (_gap_row(uptime["name"], gap, cause) for gap in uptime["no_data"])
     return sorted(rows, key=lambda row: from_time(row.since))
 
 

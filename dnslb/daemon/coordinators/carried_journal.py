@@ -13,21 +13,28 @@ import msgspec
 
 from dnslb.daemon.coordinators.carried_overrides import HANDOVER_FILE_NAME, Handover
 from dnslb.journal.files import DIRECTORY
+from dnslb.journal.outages.store import DIRECTORY as OUTAGE_DIRECTORY
 from dnslb.net.system.path_checks import exists, is_dir, is_file
 
 log = logging.getLogger(__name__)
 
 
 def carry_journal(member_dir: Path) -> None:
-    """Copy the journal if a handover is pending, unless the member has one. Uses blocking I/O."""
+    """Copy the journal and the outage history if a handover is pending. Uses blocking I/O."""
+    for name in (DIRECTORY, OUTAGE_DIRECTORY):
+        _carry_directory(member_dir, name)
+
+
+def _carry_directory(member_dir: Path, name: str) -> None:
+    """Copy one directory, unless the member has it."""
     handover_path = member_dir.parent / HANDOVER_FILE_NAME
-    target = member_dir / DIRECTORY
-    partial_copy = member_dir / f"{DIRECTORY}.part"
+    target = member_dir / name
+    partial_copy = member_dir / f"{name}.part"
     try:
         if not is_file(handover_path) or exists(target):
             return
         handover = msgspec.json.decode(handover_path.read_bytes(), type=Handover)
-        source = Path(handover.state_path).with_name(DIRECTORY)
+        source = Path(handover.state_path).with_name(name)
         if not is_dir(source):
             return
         if exists(partial_copy):
@@ -37,7 +44,8 @@ def carry_journal(member_dir: Path) -> None:
     except (OSError, msgspec.DecodeError) as error:
         shutil.rmtree(partial_copy, ignore_errors=True)
         log.warning(
-            "cannot copy the single instance's journal, so this member's history starts now: %s",
+            "cannot copy the single instance's %s, so this member lacks that history: %s",
+            name,
             error,
         )
 

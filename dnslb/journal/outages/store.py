@@ -25,6 +25,8 @@ log = logging.getLogger(__name__)
 
 DIRECTORY = "outages"
 _MONTH_PATTERN = "[0-9][0-9][0-9][0-9]-[0-9][0-9].jsonl"
+_LINE_KINDS = ("lb", "lb-gone", "event", "report", "woke")
+"""What a query needs from the open file: the statuses, the stalls, and the times of the steps."""
 
 
 class _Source(NamedTuple):
@@ -97,13 +99,13 @@ class OutageStore:
                 continue
             path = source.file.path
             try:
-                summary = summary_of(path)
+                summary = summary_of(path, _LINE_KINDS)
             except OSError as error:
                 on_damage(path, error.strerror or str(error))
                 continue
             if summary.damage:
                 on_damage(path, summary.damage)
-            is_open = is_recording and not (source.next_file or source.file.is_next_unreadable)
+            is_open = is_recording and source.next_file is None and not is_closed(path)
             from_journal = source.recordings(summary, until_wall if is_open else None)
             recordings += _within(from_journal, month.start_wall, until_wall)
         return recordings
@@ -113,10 +115,9 @@ class OutageStore:
 
         Safe to call from several threads. Errors are logged, because the journal must go on.
         """
-        last_number = math.inf if last_path is None else file_number(last_path)
         try:
             with self._lock:
-                self._store_files(last_number)
+                self._store_files(last_path)
         except OSError as error:
             log.warning(
                 "cannot save the outage history in %s, so dnslbctl report will have no data for "
@@ -127,11 +128,17 @@ class OutageStore:
         except Exception:
             log.exception("saving the outage history failed because of a bug in dnslb")
 
-    def _store_files(self, last_number: float) -> None:
+    def _store_files(self, last_path: Path | None) -> None:
         month_file = cache(partial(MonthFile, self.directory))
         for source in _sources(read_listing(self._journal_directory)):
             path = source.file.path
-            if not is_closed(path) or file_number(path) > last_number:
+            # Until the next file has its header, it is not known when this one ends.
+            is_due = (
+                file_number(path) <= file_number(last_path)
+                if last_path
+                else source.next_file is not None
+            )
+            if not (is_closed(path) and is_due):
                 break
             first_month = Month.at(round(source.file.header.wall, 3))
             if source.id in month_file(first_month).sources:

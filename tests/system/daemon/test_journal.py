@@ -56,6 +56,10 @@ def test_an_outage_before_a_crash_is_explained_after_it(daemon_harness) -> None:
     )
     assert [row["outages"] for row in availability_rows] == [0, 0, 1]
     assert availability_rows[2]["withdrawal_seconds"] < 60
+    daemon_harness.wait(lambda: any(daemon_harness.directory.glob("state/outages/*.jsonl")))
+    report = json.loads(daemon_harness.ctl("--json", "report", "--by", "server").stdout)
+    outages = [(outage["name"], outage["kind"]) for outage in report["outages"]]
+    assert outages == [("192.0.2.2", "down")]
 
     assert daemon_harness.stop() == 0
     decisions, replayed_decisions = recorded_and_replayed_lines(

@@ -69,8 +69,13 @@ def check_leader_kill(deployment: RaftDeployment) -> None:
     check_previous_leader_history(deployment, successor, after_change_wall, old_token.term)
     # It was not running when the endpoint failed, and the other one wrote.
     cluster.wait(lambda: failover_time_s(cluster.ctl_json(leader, "availability")) is not None)
+    cluster.wait(lambda: is_reported_once(cluster.ctl_json(leader, "report", "192.0.2.1")))
     cluster.endpoints[0].up()
     deployment.wait_for_addresses("192.0.2.1", "192.0.2.2")
+
+
+def is_reported_once(report: dict[str, Any]) -> bool:
+    return [outage["ended_at"] for outage in report["outages"]] == [None]
 
 
 def explanation_at(cluster: Cluster, member: str, wall_time: float) -> dict[str, Any]:
