@@ -117,3 +117,15 @@ def test_offline_check_shows_the_names_above_the_totals(
         f"  a.example: {WEBSITE}; active web2; no standby",
         "0 errors, 1 warning",
     ]
+
+
+def test_each_match_has_a_row_with_the_number_of_its_names(tmp_path: Path) -> None:
+    config = ConfigLoader(tmp_path).load(
+        '[lb."a.example"]\nendpoints = ["192.0.2.1"]\nlabels = { customer = "acme" }\n'
+        '[lb."b.example"]\nendpoints = ["192.0.2.1"]\n'
+        '[notify]\nto = [{ command = "cat", match = { customer = "acme" } }, { command = "true" }]'
+    )
+    assert [text for _, text in main._receiver_rows(config)] == [
+        "sent to receiver 2 (command true)",
+        "customer=acme (1 configured name) also sent to receiver 1 (command cat)",
+    ]

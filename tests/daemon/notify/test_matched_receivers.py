@@ -217,6 +217,21 @@ async def test_name_that_joins_later_notifies_only_its_own_receiver(autojump_clo
     assert (page["id"], page["worsened"]) == (payloads(leader, "ops")[0]["id"], False)
 
 
+async def test_own_name_that_gets_worse_in_an_open_page_pages_again(autojump_clock):
+    ipv6 = "2001:db8::1"
+    installation = Installation(shop(WEB1, ipv6), rival(WEB1, FOREIGN))
+    async with installation.member() as leader:
+        installation.vote("down", WEB1)
+        await installation.wait(60)
+        installation.vote("down", ipv6)
+        await installation.wait(60)
+    first, second = payloads(leader, "acme")
+    assert (first["title"], first["worsened"]) == (f"address family down ({SHOP})", False)
+    assert (second["title"], second["worsened"]) == (f"all endpoints down ({SHOP})", True)
+    assert first["id"] == second["id"]
+    assert received(leader, "globex") == [WARNING]
+
+
 async def test_own_recovery_resolves_while_another_name_stays_down(autojump_clock):
     installation = Installation(shop(WEB1, OWN), rival(WEB1))
     async with installation.member() as leader:
