@@ -6,6 +6,7 @@ affects only the order of the names.
 """
 
 import os
+import stat
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -174,4 +175,6 @@ def _version_of(path: str) -> object:
         status = call_with_timeout(partial(os.stat, path))
     except OSError, ValueError:
         return None  # Reading the file reports the error.
+    if not stat.S_ISREG(status.st_mode):
+        return None  # A pipe changes by being read, and cannot be read again.
     return status.st_ino, status.st_mtime_ns, status.st_size

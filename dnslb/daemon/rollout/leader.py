@@ -167,7 +167,12 @@ class Rollout:
         subject = "1 member has" if count == 1 else f"{count} members have"
         if self._silence_by_member:
             subject = f"{count} of {len(self._member_ids)} members have"
-        return f"{subject} configuration {own.digest[:DIGEST_LENGTH_SHOWN]}: {own.changes}"
+        changes = own.changes
+        outdated = ((r.changes, member) for member, r in self._prepared.items() if not r.is_current)
+        if own.is_current and (members_by_changes := group_pairs(outdated)):
+            texts = (f"on {join_words(ids)}, {text}" for text, ids in members_by_changes.items())
+            changes = "; ".join(texts)
+        return f"{subject} configuration {own.digest[:DIGEST_LENGTH_SHOWN]}: {changes}"
 
     def _warnings(self, results: Mapping[str, StepResult]) -> Iterator[str]:
         for member, reason in self._silence_by_member.items():

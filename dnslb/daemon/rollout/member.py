@@ -57,9 +57,14 @@ class RolloutMember:
         notes = _limited(reload_notes(instance, config), "more warning")
 
         def describe() -> StepResult:
-            changes = summarize_reload(candidate.base, config)
-            other_digests = digest_other_settings(config, salt=rollout_id)
-            return StepResult(True, notes, config.digest, changes, other_digests)
+            return StepResult(
+                True,
+                notes,
+                digest=config.digest,
+                changes=summarize_reload(candidate.base, config),
+                is_current=candidate.base.digest == config.digest,
+                other_digests=digest_other_settings(config, salt=rollout_id),
+            )
 
         return candidate, await trio.to_thread.run_sync(describe, abandon_on_cancel=True)
 
@@ -119,8 +124,8 @@ def identity_changes(running: Config, new: Config) -> Iterator[str]:
     if changes:
         yield (
             f"its files change its identity ({', '.join(changes)}). If you copied another "
-            "member's file, restore this one's settings, and move them to host.toml with dnslb "
-            "cluster split. If you meant the change, restart this member"
+            "member's file, restore this one's; dnslb cluster split moves these settings out of "
+            "the shared file. If you meant the change, restart this member"
         )
 
 

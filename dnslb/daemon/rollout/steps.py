@@ -29,6 +29,8 @@ class StepResult(msgspec.Struct, frozen=True):
     """After "prepare", the `Config.digest` of the held configuration."""
     changes: str = ""
     """After "prepare", what the held configuration changes on this member."""
+    is_current: bool = False
+    """After "prepare", whether the member already runs with ``digest``."""
     other_digests: dict[str, str] = {}
     """After "prepare", a digest of each setting that should match but is not in ``digest``."""
     parts: dict[str, dict[str, str]] = {}

@@ -13,6 +13,7 @@ from dnslb.errors import InvalidValue
 from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget
 from dnslb.net.clock import mono_s
 from dnslb.net.system.file_io_timeouts import BackgroundCall
+from dnslb.net.system.file_patterns import is_pattern
 lazy from dnslb.discovery.file_sd import declarations, targets
 lazy from dnslb.discovery.file_sd.declarations import DeclarationParser
 lazy from dnslb.discovery.file_sd.labels import TargetWarning, WarnCallback
@@ -31,6 +32,7 @@ REWRITTEN_STABLE_POLLS = 4
 A writer that keeps overwriting the file in place can be seen twice at the same partial content.
 """
 _FIX_FILE_ADVICE = "fix the file; it is reread automatically"
+_FIX_FILES_ADVICE = "fix or restore the files; they are reread automatically"
 _CHANGING_FILE_ADVICE = (
     "make the program that writes the file leave its content unchanged for a few seconds; omit "
     "timestamps, and keep the targets in a fixed order"
@@ -95,8 +97,9 @@ class TargetFile[V]:
         self._error = ""
         # The warnings about a file that is used despite them.
         self.warning: SourceProblem | None = None
+        self._fix_advice = _FIX_FILES_ADVICE if is_pattern(path) else _FIX_FILE_ADVICE
         # What to do about the error that `poll_entries` has last raised.
-        self.advice = _FIX_FILE_ADVICE
+        self.advice = self._fix_advice
 
     async def poll_entries(self) -> tuple[V, ...] | None:
         """Return the file's entries, or None until it has first been read.
@@ -117,7 +120,7 @@ class TargetFile[V]:
                 f"changing for {UNUSED_S_MAX:g} s and may be incomplete"
             )
         if self._error:
-            self.advice = _FIX_FILE_ADVICE
+            self.advice = self._fix_advice
             raise InvalidValue(self._error)
         return self._entries
 

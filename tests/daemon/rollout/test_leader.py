@@ -59,6 +59,12 @@ async def test_skipped_member_does_not_count_for_the_majority() -> None:
     assert result.lines[2].startswith("warning: skipped b (no response)")
 
 
+async def test_headline_has_the_followers_changes_if_the_leader_has_already_reloaded() -> None:
+    current = StepResult(True, digest="d", changes="changes nothing", is_current=True)
+    result = await Members("abc", {"a prepare": current}).roll_out()
+    assert result.lines[0] == "3 members have configuration d: on b and c, adds x"
+
+
 async def test_yes_does_not_replace_a_majority() -> None:
     members = Members("abc1", {"b prepare": SILENT, "c prepare": SILENT})
     result = await members.roll_out(skips_unreachable=True)

@@ -73,6 +73,7 @@ async def test_names_follow_the_files_and_none_matching_is_an_error(tmp_path):
         path.unlink()
     with pytest.raises(InvalidValue, match="matches no file"):
         await poll()
+    assert "restore the files" in source.advice
 
 
 def test_member_is_ready_once_a_file_matches(tmp_path):
