@@ -19,6 +19,7 @@ from dnslb.api.codec import to_time
 from dnslb.api.messages import AgentVote, Vote
 from dnslb.control.alert_facts import alert_message_with_facts, incident_messages
 from dnslb.control.client_impact import flapping_message
+from dnslb.control.scheduled_drains import scheduled_drain_messages
 from dnslb.control.served_records import served_dns_message
 from dnslb.control.windows import current_or_next_maintenance, maintenance_summary, window_entries
 from dnslb.model.address_endpoint_ids import to_endpoint_id
@@ -51,6 +52,7 @@ _OmittedIfEmpty = Literal[
     "removed_addresses",
     "server_names",
     "server_groups",
+    "scheduled_drains",
 ]
 OVERRIDES_SHOWN_MAX = 20
 ENDED_DISPLAY_S = 3600.0
@@ -152,6 +154,7 @@ def status_message(
         "removed_addresses": len(removed_addresses(status)),
         "server_names": dict(status.server_by_address),
         "server_groups": {group: list(names) for group, names in status.servers_by_group.items()},
+        "scheduled_drains": scheduled_drain_messages(status),
     }
     optional_keys: tuple[_OmittedIfEmpty, ...] = get_args(_OmittedIfEmpty)
     for key in optional_keys:

@@ -8,6 +8,7 @@ A row can outlast its window, so readers must check `Window.is_active`. The lead
 maintenance windows and acknowledgements (`dnslb.decide.state.ended_windows`).
 """
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal
 
@@ -50,3 +51,9 @@ class Window:
 
     def has_ended(self, now_wall: float) -> bool:
         return self.end_wall <= now_wall
+
+
+def scheduled_drains(windows: Mapping[str, Window]) -> list[Window]:
+    """Return the drains that have not started, the earliest first."""
+    drains = (window for window in windows.values() if window.kind == "drain")
+    return sorted(drains, key=lambda window: (window.start_wall, window.key))

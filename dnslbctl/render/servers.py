@@ -8,6 +8,7 @@ from dnslb.api.server_names import (
     server_list,
 )
 from dnslb.api.servers import SHOWN_STATES, labelled_stop_advice, server_id, shown_state
+from dnslbctl.render.scheduled_drains import drain_note, scheduled_drain_rows
 from dnslbctl.text.display_terms import STATE_STYLE, RenderContext
 from dnslbctl.text.output import (
     Cell,
@@ -92,7 +93,15 @@ def dns_cell(server: messages.Server) -> Span:
 
 
 def cause_cell(server: messages.Server, *, labels_standby: bool = True) -> Span:
-    """Return the cause of a server's state and, if it is drained, whether it may be stopped."""
+    """Return the cause of a server's state, whether it may be stopped, and its scheduled drain."""
+    text, tone = _describe_cause(server, labels_standby=labels_standby)
+    if (drain := server.get("scheduled_drain")) is None:
+        return text, tone
+    note, note_tone = drain_note(drain)
+    return (f"{text}; {note}", tone) if text else (note, note_tone)
+
+
+def _describe_cause(server: messages.Server, *, labels_standby: bool) -> Span:
     tone = "bad" if shown_state(server) in ("down", "partly-down") else ""
     if (advice := server.get("stop")) is None:
         if labels_standby and "standby_names" in server and not server["cause"]:
@@ -187,7 +196,10 @@ def server_lines(
     """Render one server for the console's details pane."""
     lines = [server_line(server, context)]
     if server["cause"]:
-        lines.append([cause_cell(server)])
+        lines.append([_describe_cause(server, labels_standby=True)])
+    if drain := server.get("scheduled_drain"):
+        rows = scheduled_drain_rows([drain], to_time(context.now_s))
+        lines += [[(f"{label}  ", "dim"), span] for label, span in rows]
     if held_count:
         text = f" to review {count(held_count, 'held withdrawal')}"
         lines.append([("press ", "dim"), ("x", "key"), (text, "held")])

@@ -18,6 +18,7 @@ from dnslb.api.servers import (
     removed_server,
     summarize_machine,
     summarize_server,
+    with_scheduled_drain,
     with_stop_advice,
 )
 lazy from dnslb.api import messages
@@ -45,6 +46,7 @@ class ServerIndex:
         self._summaries: dict[str, messages.Server] = {}
         self._unstable_alerts: dict[str, messages.Attention] = {}
         self._stop_advice: dict[str, messages.StopAdvice] = {}
+        self._scheduled_drains: list[messages.ScheduledDrain] = []
 
     def reset(self) -> None:
         """Forget everything, because endpoints were added or removed."""
@@ -74,6 +76,14 @@ class ServerIndex:
         self._unstable_alerts = {a["subject"]: a for a in alerts if a["kind"] == Kind.UNSTABLE}
         self.invalidate((*previous, *self._unstable_alerts))
         return previous.keys() != self._unstable_alerts.keys()
+
+    def update_scheduled_drains(self, drains: list[messages.ScheduledDrain]) -> bool:
+        """Replace the scheduled drains, and return whether they differ."""
+        if drains == self._scheduled_drains:
+            return False
+        self._scheduled_drains = drains
+        self.reset()
+        return True
 
     def update_stop_advice(self, advice: Mapping[str, messages.StopAdvice]) -> bool:
         """Replace the daemon's advice on the drained servers, and return whether it differs."""
@@ -151,7 +161,8 @@ class ServerIndex:
         if server not in self._machines:
             parts = [self._summarize(address) for address in addresses]
             uses = [use for address in addresses for use in self._uses(address)]
-            self._machines[server] = summarize_machine(parts, uses, self._unstable_alerts)
+            machine = summarize_machine(parts, uses, self._unstable_alerts)
+            self._machines[server] = with_scheduled_drain(machine, self._scheduled_drains)
         return self._machines[server]
 
     def _uses(self, address: str) -> list[ServerUse]:
@@ -171,6 +182,7 @@ class ServerIndex:
             uses = self._uses(address)
             server = summarize_server(address, uses, self._unstable_alerts.get(address))
             server = with_stop_advice(server, self._stop_advice.get(address))
+            server = with_scheduled_drain(server, self._scheduled_drains)
             self._summaries[address] = server
         return server
 

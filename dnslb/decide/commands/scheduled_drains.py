@@ -18,7 +18,6 @@ from dnslb.decide.commands.drain_safety import (
 )
 from dnslb.decide.commands.kept_overrides import is_already_out
 from dnslb.decide.commands.override_commands import clear_overrides, set_overrides
-from dnslb.decide.overrides.schedule import scheduled_drains
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.overrides import find_pause
 from dnslb.decide.state.store_client import AcceptedCommand
@@ -34,7 +33,7 @@ from dnslb.model.grouping import group_pairs
 from dnslb.model.names import parse_qualified_name
 from dnslb.model.operator_commands import Command
 from dnslb.model.state.stored_state import remove_rows, update_rows
-from dnslb.model.windows import Window
+from dnslb.model.windows import Window, scheduled_drains
 
 _SCHEDULED_MAX = 1000
 _SHOWN_MAX = 3

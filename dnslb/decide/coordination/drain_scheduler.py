@@ -8,7 +8,7 @@ from dnslb.decide.commands.command_order import accept_in_order
 from dnslb.decide.commands.scheduled_drains import check_start, drain_command
 from dnslb.decide.coordination.command_runner import CommandRunner
 from dnslb.decide.coordination.stages import Stages
-from dnslb.decide.overrides.schedule import ON_TIME_S, scheduled_drains, startable_for_s
+from dnslb.decide.overrides.schedule import ON_TIME_S, startable_for_s
 from dnslb.decide.state.store_client import CommitOwner
 from dnslb.errors import CommandRefused, describe_internal_error
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
@@ -18,7 +18,7 @@ from dnslb.model.election.lease import FencingToken
 from dnslb.model.state.stored_state import update_rows
 from dnslb.model.views.drain_progress import has_first_results
 from dnslb.model.views.status import ControllerStatus
-from dnslb.model.windows import Window
+from dnslb.model.windows import Window, scheduled_drains
 
 RETRY_S = 60.0
 """The interval between the attempts to start a refused drain."""

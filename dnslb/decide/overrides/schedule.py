@@ -10,8 +10,6 @@ The leader acts only while it trusts its clock, which it does a minute after a s
 step. A drain that starts late still ends on time.
 """
 
-from collections.abc import Mapping
-
 from dnslb.model.current_time import Now
 from dnslb.model.windows import Window
 
@@ -19,12 +17,6 @@ ON_TIME_S = 30.0
 """A drain that starts later than this is reported. Until then, it may wait for check results."""
 OVERDUE_S = 60.0
 """A drain that has not started after this long pages, even if no leader has refused it."""
-
-
-def scheduled_drains(windows: Mapping[str, Window]) -> list[Window]:
-    """Return the drains that have not started, the earliest first."""
-    drains = (window for window in windows.values() if window.kind == "drain")
-    return sorted(drains, key=lambda window: (window.start_wall, window.key))
 
 
 def startable_for_s(window: Window, now: Now, clock_trusted_boot: float) -> float:

@@ -5,14 +5,14 @@ from collections.abc import Iterator
 
 from dnslb.api.alert_key import qualified
 from dnslb.api.alert_kinds import Kind
-from dnslb.decide.overrides.schedule import ON_TIME_S, OVERDUE_S, scheduled_drains, startable_for_s
+from dnslb.decide.overrides.schedule import ON_TIME_S, OVERDUE_S, startable_for_s
 from dnslb.decide.state.store_client import StoreClient
 from dnslb.decide.status.explanations import format_time
 from dnslb.model.current_time import Now
 from dnslb.model.durations import format_duration
 from dnslb.model.override_records import OverrideRecord, OverrideRecords
 from dnslb.model.views.status import StatusAlert
-from dnslb.model.windows import Window
+from dnslb.model.windows import Window, scheduled_drains
 
 _LATE_ALERT_S = 600.0
 """How long the warning about a late start lasts, unless the drain ends sooner."""
