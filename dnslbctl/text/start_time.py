@@ -18,6 +18,10 @@ _TIME_RE = re.compile(
 _EXAMPLES = "23:00Z, 23:00+01:00 or 2027-01-31T23:00Z"
 
 
+class OffsetRequired(ValueError):
+    """A time has no offset, and local time is not UTC."""
+
+
 def parse_start_wall(text: str, now_wall: float, *, is_local: bool) -> float:
     """Return the Unix time that ``text`` stands for. Raises ValueError, with advice."""
     day, clock = _split(text)
@@ -28,9 +32,9 @@ def parse_start_wall(text: str, now_wall: float, *, is_local: bool) -> float:
         _require_unique(local_moment)
     elif local_moment.timestamp() != _occurrence(day, clock, now_wall, UTC).timestamp():
         offset_text = f"{local_moment.astimezone():%:z}"
-        raise ValueError(
+        raise OffsetRequired(
             f"this machine's time zone is not UTC, so {text} is ambiguous; write {text}Z for UTC, "
-            f"or {text}{offset_text} or --local for local time"
+            f"or {text}{offset_text} for local time"
         )
     return local_moment.timestamp()
 

@@ -39,7 +39,9 @@ def _sim_like(views: Sequence[LoadBalancerView], status: ControllerStatus) -> Co
     sim = ControllerSim(
         settings(*map(_to_balancer, views), adopt_existing=True),
         zones=tuple(view.name for view in views),
-        state=State(pauses=status.operator.pauses).apply(set_overrides(*by_key.values())),
+        state=State(pauses=status.operator.pauses, windows=status.operator.windows).apply(
+            set_overrides(*by_key.values())
+        ),
         now=status.at,
     )
     for view in views:

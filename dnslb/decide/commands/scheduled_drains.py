@@ -176,7 +176,7 @@ def _windows_of_server(subject: str, context: CommandContext) -> list[Window]:
 
 def _describe_cancellation(window: Window) -> str:
     return (
-        f"cancelled the drain of {window.subject} that {window.by} had scheduled for "
+        f"this cancels the drain of {window.subject} that {window.by} scheduled for "
         f'{format_time(window.start_wall)} (reason "{window.reason}")'
     )
 

@@ -11,9 +11,11 @@ from dataclasses import dataclass
 from typing import ClassVar
 
 from dnslb.api import messages
+from dnslb.api.codec import to_time
 from dnslbctl import cli
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.text.output import Line
+from dnslbctl.text.start_time import parse_start_wall
 
 COMMAND_TIMEOUT_S = 30.0
 """Seconds that the daemon may wait for a command to take effect before it replies."""
@@ -44,6 +46,8 @@ class Field:
     """Whether the field is hidden until the user asks for it."""
     is_costly: bool = False
     """Whether only the selected option is previewed, because another may cover many names."""
+    shares_row: bool = False
+    """Whether it is shown beside the field before it, to leave room for the form's warnings."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -149,6 +153,34 @@ def parse_duration(text: str) -> OverrideDuration:
         return OverrideDuration(
             error=f"invalid duration '{text}'; examples: 30m, 2h, 1h30m, 7d, forever"
         )
+
+
+@dataclass(frozen=True, slots=True)
+class StartTime:
+    """The parsed start of a command."""
+
+    wall: float | None = None
+    """When the command starts, or None for at once."""
+    error: str = ""
+    """The error message, if the input is invalid."""
+
+    @property
+    def text(self) -> str:
+        """The value for ``--at`` and ``starts_at``, or "" for at once."""
+        return "" if self.wall is None else to_time(self.wall)
+
+
+def parse_start(text: str, now_wall: float) -> StartTime:
+    """Parse a time as ``--at`` does. Empty input means now."""
+    if text.lower() in ("", "now"):
+        return StartTime()
+    try:
+        start_wall = parse_start_wall(text, now_wall, is_local=False)
+    except ValueError as error:
+        return StartTime(error=str(error))
+    if start_wall < now_wall - messages.START_GRACE_S:
+        return StartTime(error="the start time is in the past")
+    return StartTime(start_wall if start_wall > now_wall else None)
 
 
 def command_request(kind: str, subjects: list[str], **args: object) -> FormRequest:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from dnslbctl.console.forms.base import Command, FormEvaluation
-from dnslbctl.console.forms.overrides import DURATION, REASON, build_force_fields
+from dnslbctl.console.forms.overrides import DRAIN_FIELDS, build_force_fields
 from dnslbctl.console.forms.preview import PreviewedForm, build_row_request
 from dnslbctl.state.balancer_model import RowKey
 from dnslbctl.state.server_index import ServerKey
@@ -90,7 +90,7 @@ def build_bulk_form(
     label = command.capitalize()
     noun = "overrides" if command == "clear" else "servers" if servers else "endpoints"
     force_fields = build_force_fields(suggests_down=not is_whole_name)
-    fields = {"drain": (REASON, DURATION), "force": force_fields, "clear": ()}
+    fields = {"drain": DRAIN_FIELDS, "force": force_fields, "clear": ()}
     make_form = partial(BulkServerForm, servers=servers) if servers else BulkOverrideForm
     rows = {key: model.find_endpoint(key) for key in keys if isinstance(key, tuple)}
     names = model.servers.server_by_address

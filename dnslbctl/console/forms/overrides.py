@@ -29,6 +29,8 @@ from dnslbctl.text.output import Line, count, format_expiry, sanitize
 
 REASON = Field("reason", "reason", hint="INC-1234 disk swap")
 DURATION = Field("for", "duration", "2h", "30m, 2h, 1d, forever")
+START = Field("at", "start", hint="now, or 23:00Z", shares_row=True)
+DRAIN_FIELDS = (REASON, DURATION, START)
 FORCE_CHOICES = (("force-down", "down: treat as failed"), ("force-up", "up: treat as healthy"))
 _LIST_ITEMS_MAX = 5
 
@@ -69,7 +71,7 @@ def build_drain_form(key: RowKey, row: EndpointRow, model: ViewModel) -> Endpoin
     scope = endpoint_scope(key, model)._replace(site=row.site or "")
     return EndpointForm(
         "Drain",
-        fields=(REASON, DURATION, *scope.fields()),
+        fields=(*DRAIN_FIELDS, *scope.fields()),
         submit_label="Drain",
         is_risky=True,
         expiry_phrase="the drain expires",
@@ -90,7 +92,7 @@ class DrainSiteForm(PreviewedForm):
 def build_drain_site_form(site: str) -> DrainSiteForm:
     """Build the form that drains a whole site, opened from an alert about that site."""
     target: tuple[Line, ...] = ([(f"site {sanitize(site)}", "bold")],)
-    return DrainSiteForm("Drain", target, (REASON, DURATION), "Drain", is_risky=True, site=site)
+    return DrainSiteForm("Drain", target, DRAIN_FIELDS, "Drain", is_risky=True, site=site)
 
 
 def build_force_fields(*, suggests_down: bool) -> tuple[Field, ...]:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from dnslb.api import messages
 from dnslb.api.servers import server_id
 from dnslbctl.console.forms.base import Command, Field
-from dnslbctl.console.forms.overrides import DURATION, REASON, build_force_fields
+from dnslbctl.console.forms.overrides import DRAIN_FIELDS, build_force_fields
 from dnslbctl.console.forms.preview import PreviewedForm, text_line
 from dnslbctl.render.servers import server_line
 from dnslbctl.state.viewmodel import ViewModel
@@ -21,9 +21,13 @@ class ServerForm(PreviewedForm):
     server: str
     kind: str = ""
     site: str = ""
+    scheduled_drain: messages.ScheduledDrain | None = None
+    """The drain that a clear can cancel instead."""
     context: RenderContext
 
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
+        if values.get("which") == "scheduled" and (drain := self.scheduled_drain) is not None:
+            return (_cancel_command(drain),)
         subject = f"site:{self.site}" if values.get("which") == "site" else self.server
         return ({"kind": values.get("kind", self.kind), "subjects": [subject]},)
 
@@ -33,6 +37,16 @@ class ServerForm(PreviewedForm):
         return (server_line(server, self.context),)
 
 
+def _cancel_command(drain: messages.ScheduledDrain) -> Command:
+    return {
+        "kind": "clear",
+        "subjects": [drain["subject"]],
+        "lb": drain["lb"],
+        "reason": drain["reason"],
+        "starts_at": drain["starts_at"],
+    }
+
+
 def build_server_form(command: str, server: messages.Server, context: RenderContext) -> ServerForm:
     """Build the form for the command "drain", "force" or "clear"."""
     site = server["sites"][0] if len(server["sites"]) == 1 else ""
@@ -40,10 +54,16 @@ def build_server_form(command: str, server: messages.Server, context: RenderCont
     if command == "force":
         fields = build_force_fields(suggests_down=server["state"] == "up")
     elif command == "drain":
-        fields = (REASON, DURATION)
+        fields = DRAIN_FIELDS
+    scopes = [("server", "this server")]
     if site and command != "force":
-        scopes = (("server", "this server"), ("site", f"all of site {sanitize(site)}"))
-        fields = (*fields, Field("which", "scope", "server", choices=scopes))
+        scopes.append(("site", f"all of site {sanitize(site)}"))
+    drain = server.get("scheduled_drain") if command == "clear" else None
+    if drain is not None:
+        scopes.append(("scheduled", "its scheduled drain"))
+    if scopes[1:]:
+        default = "scheduled" if drain is not None and not server["overrides"] else "server"
+        fields = (*fields, Field("which", "scope", default, choices=tuple(scopes)))
     label = command.capitalize()
     return ServerForm(
         f"{label} a server",
@@ -54,5 +74,6 @@ def build_server_form(command: str, server: messages.Server, context: RenderCont
         server=server_id(server),
         kind=command,
         site=site,
+        scheduled_drain=drain,
         context=context,
     )

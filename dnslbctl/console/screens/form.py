@@ -5,6 +5,7 @@ If the daemon's reply is lost, the screen reports that the outcome is unknown.
 
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
+from itertools import zip_longest
 from typing import ClassVar, Literal
 
 from textual import on
@@ -99,8 +100,7 @@ class FormScreen(OverlayScreen):
             box.border_title = self.form.title
             with VerticalScroll(id="body", can_focus=False):
                 yield StyledText(self._styler, name="what")
-                for field in self.form.fields:
-                    yield from self._compose_field(field)
+                yield from self._compose_rows()
                 yield from self._compose_field(Field(CONFIRM, "confirm", hint="y/N"))
                 yield StyledText(self._styler, name="so")
                 yield StyledText(self._styler, name="verb")
@@ -109,6 +109,15 @@ class FormScreen(OverlayScreen):
                 with Horizontal(id="buttons"):
                     yield Button("Cancel", id="cancel", compact=True)
                     yield Button(self.form.submit_label, id="do", compact=True)
+
+    def _compose_rows(self) -> ComposeResult:
+        for field, next_field in zip_longest(self.form.fields, self.form.fields[1:]):
+            if next_field is not None and next_field.shares_row:
+                with Horizontal(classes="pair"):
+                    yield from self._compose_field(field)
+                    yield from self._compose_field(next_field)
+            elif not field.shares_row:
+                yield from self._compose_field(field)
 
     def _compose_field(self, field: Field) -> ComposeResult:
         with Horizontal(classes="field", id=f"row-{field.name}"):

@@ -294,7 +294,7 @@ def test_only_a_clear_with_the_time_cancels_a_future_drain() -> None:
         assert not response.ok
         assert cancel_command in response.sentence
     assert len(sim.state.windows) == 1
-    assert "cancelled the drain" in sim.command("clear", A, starts_wall=start_wall).sentence
+    assert "this cancels the drain" in sim.command("clear", A, starts_wall=start_wall).sentence
     assert (sim.state.windows, sim.dns(WWW)) == ({}, (B,))
     assert "omit --at" in sim.command("clear", A, starts_wall=start_wall).sentence
 

@@ -91,7 +91,7 @@ SCREENSHOTS = (
         ("2", "G", "d"),
         "safe to stop in",
         typed_text="disk swap",
-        keys_after_text=("enter", "enter", "enter"),
+        keys_after_text=("enter", "enter", "enter", "enter"),
     ),
 )
 

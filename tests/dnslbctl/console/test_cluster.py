@@ -337,7 +337,7 @@ def test_console_in_tmux_handles_sequence_of_incidents(tmux: Tmux, cluster: Clus
     tmux.wait_text("Drain", "healthy endpoints drop from 3 to 2", "enter a reason")
     tmux.type_text("disk swap")
     tmux.wait_text("--reason 'disk swap' --for 2h")
-    tmux.send_keys("Down", "Down", "Down", "Enter")
+    tmux.send_keys("Down", "Down", "Down", "Down", "Enter")
     tmux.wait_text("drained", "Close")
     cluster.wait(lambda: published_octets(cluster) == {"2", "3"})
     tmux.send_keys("Enter")

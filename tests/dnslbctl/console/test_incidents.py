@@ -195,7 +195,7 @@ def test_a_server_is_drained_and_the_drain_extended(
     )
     viewer.tmux.type_text("disk swap")
     viewer.tmux.wait_text("'disk swap' --for 2h")
-    viewer.tmux.send_keys("Tab", "Tab", "Tab", "Enter")
+    viewer.tmux.send_keys("Tab", "Tab", "Tab", "Tab", "Enter")
     viewer.wait_for_text("drained", "Close")
     viewer.tmux.send_keys("Enter")
     viewer.wait_for_text("‖ drained", "out")

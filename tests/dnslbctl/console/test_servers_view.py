@@ -126,7 +126,7 @@ def test_form_on_a_name_offers_the_other_names_of_the_server(served):
         await driver.press("b", "b", "d")
         await driver.wait_text(f"5 other names use {FAILED[0]}", "--lb n000.example.org")
         await driver.write("disk swap")
-        await driver.press("tab", "tab", "right")
+        await driver.press("tab", "tab", "tab", "right")
         await driver.wait_text(f"dnslbctl drain {FAILED[0]} --reason")
         await submit(driver)
         await driver.wait_text("recorded")

@@ -57,7 +57,7 @@ def test_invalid_time_is_refused_with_examples(parse: Parse, text: str) -> None:
 
 def test_time_without_offset_needs_local_outside_utc(parse: Parse) -> None:
     now = "2027-01-08T17:53:00Z"
-    with pytest.raises(ValueError, match=r"write 23:00Z for UTC, or 23:00\+01:00 or --local"):
+    with pytest.raises(ValueError, match=r"write 23:00Z for UTC, or 23:00\+01:00 for local time"):
         parse("23:00", now, BERLIN)
     assert parse("23:00", now, BERLIN, is_local=True) == "2027-01-08T22:00:00Z"
     assert parse("23:00Z", now, BERLIN, is_local=True) == "2027-01-08T23:00:00Z"

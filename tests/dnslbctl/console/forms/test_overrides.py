@@ -249,7 +249,7 @@ def test_risky_command_requires_typed_confirmation(daemon: Daemon) -> None:
         )
         submit_button = driver.form.query_one("#do", Button)
         assert submit_button.disabled
-        await driver.press("tab", "tab", "tab")
+        await driver.press("tab", "tab", "tab", "tab")
         await driver.write("n")
         assert submit_button.disabled
         await driver.press("backspace", "y")

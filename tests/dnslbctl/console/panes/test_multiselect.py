@@ -137,7 +137,7 @@ def test_a_site_is_drained_from_its_row(daemon: Daemon) -> None:
         await driver.press("d")
         await driver.write("power")
         await driver.wait_text("site fra", "1 address withdrawn and 0 added, in 1 name")
-        await driver.press("tab", "tab")
+        await driver.press("tab", "tab", "tab")
         await driver.write("y")
         await submit(driver)
         await driver.wait_text("done")
