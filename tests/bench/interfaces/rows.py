@@ -96,6 +96,8 @@ def measure_drain(trial: Trial) -> None:
     measure("dnslbctl clear SERVER", name_count)
     measure("dnslbctl drain SERVER --lb NAME --reason work", name_count - 1)
     measure("dnslbctl clear SERVER --lb NAME", name_count)
+    measure("dnslbctl drain SERVER --reason work --for 1h --at LATER", name_count)
+    measure("dnslbctl clear SERVER --at LATER", name_count)
 
 
 def measure_maintenance(trial: Trial) -> None:

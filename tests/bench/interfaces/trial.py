@@ -44,11 +44,12 @@ class Trial:
             self.measure_query(command, lambda command=command: self.run(command, exit_code))
 
     def run(self, command: str, exit_code: int = 0) -> None:
-        """Run a command, in which NAME, SERVER, TIME and FILE stand for this trial's values."""
+        """Run a command, in which NAME, SERVER, TIME, LATER and FILE stand for their values."""
         values = {
             "NAME": self.site.name(0),
             "SERVER": SERVER,
             "TIME": self.outage_time,
+            "LATER": "2999-01-01T00:00Z",
             "FILE": str(self.site.config_file(self.site.leader)),
         }
         program, *arguments = (values.get(word, word) for word in command.split())

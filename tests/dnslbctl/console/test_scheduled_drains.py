@@ -43,7 +43,7 @@ def test_scheduled_drain_is_shown_and_cancelled_on_its_servers_row(tmp_path):
     async def scenario(driver):
         await driver.wait_text("drain of web1 at")
         await driver.press("2")
-        await driver.wait_text("drain at 01-01 02:00Z, by kim")
+        await driver.wait_text("drain at 2026-01-01T02:00Z, by kim")
         servers = Client(str(served.daemon.path), 10.0).get("/servers?group=1").value
         assert driver.console.model.servers.all() == servers
         await driver.press("c")

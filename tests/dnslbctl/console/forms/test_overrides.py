@@ -126,7 +126,7 @@ def test_command_is_sent_as_entered_and_can_be_corrected_if_refused(daemon: Daem
         structs.replace(cmd, by="", id="", for_s=None) for cmd, _ in daemon.fake_ops.commands
     ]
     assert sent_commands == [
-        structs.replace(command, keep_others=command.kind == "drain")
+        structs.replace(command, keep_others=command.kind in ("drain", "force-down"))
         for _, command in COMMAND_CASES
         for _ in range(2 if command in refused_commands else 1)
     ]
