@@ -6,6 +6,9 @@ server was up at every time that is in none of its outages and in no period with
 
 from typing import Literal, TypedDict
 
+PARTLY_DOWN_S_MIN = 30.0
+"""A failed address that leaves DNS within this time was failed over cleanly."""
+
 type OutageKind = Literal["down", "partly-down", "planned"]
 """A name is partly down while a failed address stays in DNS, and a server while only some of its
 checks fail. Planned is a name's downtime during its maintenance, or a server's drain.

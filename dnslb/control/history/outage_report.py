@@ -11,12 +11,12 @@ from itertools import pairwise
 from operator import itemgetter
 
 from dnslb.api.codec import to_time
-from dnslb.api.report import Outage, OutageKind, Period, Report, Uptime
+from dnslb.api.report import PARTLY_DOWN_S_MIN, Outage, OutageKind, Period, Report, Uptime
 from dnslb.api.server_names import NO_SERVER_NAMES, server_labels
 from dnslb.api.text import join_limited
 from dnslb.control.history.outage_timelines import OutageHistory, Span, Timeline
 from dnslb.model.votes.availability import AvailabilityStats
-from dnslb.model.votes.conditions import PARTLY_DOWN_S_MIN, Cause, Condition, SubjectKind
+from dnslb.model.votes.conditions import Cause, Condition, SubjectKind
 
 _FIRST_CHECKS_S = 60.0
 """How long the first checks after a start may take. The time before a name's first result is not

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from dnslb.api.codec import Malformed
 from dnslb.api.labels import format_labels, has_labels
-from dnslb.api.report import Report
+from dnslb.api.report import PARTLY_DOWN_S_MIN, Report
 from dnslb.api.server_names import server_of
 from dnslb.control.history.outage_report import ReportBuilder
 from dnslb.control.history.outage_timelines import OutageHistory, join_addresses
@@ -17,7 +17,6 @@ from dnslb.model.current_time import Now
 from dnslb.model.views.status import ControllerStatus
 from dnslb.model.votes.conditions import (
     FULL_MONTHS_KEPT,
-    PARTLY_DOWN_S_MIN,
     Month,
     SubjectKind,
     months_between,

@@ -7,6 +7,7 @@ from operator import itemgetter
 
 from msgspec.structs import replace
 
+from dnslb.api.report import PARTLY_DOWN_S_MIN
 from dnslb.journal.codec.line_format import HeaderLine
 from dnslb.journal.condition_collector import CAUSE_SETTLES_S, AddressNote, NameChange
 from dnslb.journal.health_timeline import TimelineBuilder
@@ -14,7 +15,6 @@ from dnslb.journal.summary import FileSummary
 from dnslb.model.grouping import group_by, group_pairs
 from dnslb.model.votes.availability import endpoint_address
 from dnslb.model.votes.conditions import (
-    PARTLY_DOWN_S_MIN,
     Cause,
     Condition,
     ConditionChange,

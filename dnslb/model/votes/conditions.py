@@ -12,8 +12,6 @@ import msgspec
 from dnslb.model.grouping import group_pairs
 
 FULL_MONTHS_KEPT = 13
-PARTLY_DOWN_S_MIN = 30.0
-"""A failed address that leaves DNS within this time was failed over cleanly."""
 
 type Condition = Literal["up", "partly-down", "down", "planned", "spare", "unknown"]
 
