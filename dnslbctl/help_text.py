@@ -14,6 +14,7 @@ COMMAND_GROUPS = (
         (
             *("status", "names", "servers", "endpoints", "why", "probe", "changes", "incidents"),
             *("report", "events", "availability", "overrides", "members", "console"),
+            "web",
         ),
     ),
     ("override", ("drain", "force-up", "force-down", "clear", "undrain", "pause", "resume")),

@@ -86,16 +86,24 @@ def alerts_page(alerts: Sequence[messages.Attention], now: str, terminal: Termin
     for alert in alerts:
         mark, label, tone = SEVERITY_STYLES[alert["severity"]]
         severity_label = terminal.paint(f"{terminal.symbol(mark)} {label.upper()}", tone)
-        heading = terminal.paint(_heading(alert, shown_subject(alert)), "bold")
-        age = age_of(alert["since"], now)
-        # A name may have gone down long after the first of an outage's endpoints failed.
-        is_outage = alert["kind"] == OUTAGE_KIND and alert["severity"] != "info"
-        age_text = f"alert raised {age} ago" if is_outage else f"for {age}"
-        lines.append(f"{severity_label}  {heading}, {age_text}{_kind_suffix(alert)}")
+        heading = terminal.paint(alert_heading(alert), "bold")
+        lines.append(f"{severity_label}  {heading}, {alert_age(alert, now)}")
         lines += paragraph(alert["sentence"], terminal, 4)
         if alert["next"]:
             lines += paragraph(alert["next"], terminal, 12, f"    {terminal.symbol('to'):<2}next: ")
     return lines
+
+
+def alert_heading(alert: messages.Attention) -> str:
+    return _heading(alert, shown_subject(alert))
+
+
+def alert_age(alert: messages.Attention, now: str) -> str:
+    """Return what follows an alert's heading: its age, and its kind."""
+    age = age_of(alert["since"], now)
+    # A name may have gone down long after the first of an outage's endpoints failed.
+    is_outage = alert["kind"] == OUTAGE_KIND and alert["severity"] != "info"
+    return (f"alert raised {age} ago" if is_outage else f"for {age}") + _kind_suffix(alert)
 
 
 def alert_lines(

@@ -15,7 +15,7 @@ from dnslbctl.text.output import Terminal, duration_text, format_expiry, table
 lazy from dnslb.api import messages
 
 
-class _Row(NamedTuple):
+class OverrideRow(NamedTuple):
     type: str
     target: str
     name: str
@@ -26,7 +26,7 @@ class _Row(NamedTuple):
     def load_balancer(self) -> str:
         return self.target if self.type == "maintenance" else self.name
 
-    def with_load_balancer(self, text: str) -> _Row:
+    def with_load_balancer(self, text: str) -> OverrideRow:
         return (
             self._replace(target=text) if self.type == "maintenance" else self._replace(name=text)
         )
@@ -46,8 +46,20 @@ def overrides_page(
     """
     if not overrides:
         return ["no active overrides, pauses or approvals"]
-    rows = [
-        _Row(
+    rows = override_rows(overrides, now, server_by_address)
+    if should_fold:
+        rows = fold_rows(rows, terminal)
+    lines = table([field.upper() for field in OverrideRow._fields], rows, terminal)
+    if len(rows) < len(overrides):
+        lines += ["", f"dnslbctl overrides --expand lists all {len(overrides):,} entries."]
+    return lines
+
+
+def override_rows(
+    overrides: Sequence[messages.StandingOrder], now: str, server_by_address: Mapping[str, str]
+) -> list[OverrideRow]:
+    return [
+        OverrideRow(
             type=override["kind"],
             target=override_target(override) + no_effect_note(override),
             name=override["lb"] or "",
@@ -57,12 +69,6 @@ def overrides_page(
         )
         for override in overrides_by_server(overrides, server_by_address)
     ]
-    if should_fold:
-        rows = _fold_rows(rows, terminal)
-    lines = table([field.upper() for field in _Row._fields], rows, terminal)
-    if len(rows) < len(overrides):
-        lines += ["", f"dnslbctl overrides --expand lists all {len(overrides):,} entries."]
-    return lines
 
 
 def _describe_period(entry: messages.StandingOrder, now: str) -> str:
@@ -78,9 +84,9 @@ def _describe_period(entry: messages.StandingOrder, now: str) -> str:
     return format_expiry(entry["expires_at"], now)
 
 
-def _fold_rows(rows: Sequence[_Row], terminal: Terminal) -> list[_Row]:
+def fold_rows(rows: Sequence[OverrideRow], terminal: Terminal) -> list[OverrideRow]:
     folded_rows = []
-    for fold in fold_names(rows, lambda row: row.with_load_balancer(""), _Row.load_balancer):
+    for fold in fold_names(rows, lambda row: row.with_load_balancer(""), OverrideRow.load_balancer):
         row = fold.items[0]
         if fold.is_group:
             row = row.with_load_balancer(f"{terminal.symbol('folded')} {fold.count_text('name')}")

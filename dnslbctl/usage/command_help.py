@@ -21,6 +21,17 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         "It shows alerts, endpoints, members, changes and events live. Press ? for its keys.",
         "console --read-only",
     ),
+    "web": (
+        (
+            "It shows incidents, servers, names with 90 days of uptime, and planned work, and runs "
+            "until it is stopped. The page has no login, so share it through a proxy. With "
+            "--public, it shows only the state, uptime and maintenance times of the chosen names, "
+            "which must be given in full."
+        ),
+        "web",
+        "web --listen 8090 --host dnslb.example.org",
+        "web --public --label public=yes --to /var/www/status/index.html",
+    ),
     "status": (
         (
             "Alerts come first, each with a next step. HEALTHY means that clients get correct "

@@ -15,6 +15,7 @@ all names are in one zone. With --zones, each has its own. --rows selects groups
     year       the outage report, after a year with a server failure each week
     routes     the HTTP routes, without a client process
     console    starting the console, leaving it open, and pressing its keys
+    web        starting dnslbctl web, and running it without visitors and with 50 open pages
     plan       a plan without changes, and checking the provider
     simulate   simulating a failure, and replaying the journal
     reload     reloading without a change, with one more name, and with one fewer

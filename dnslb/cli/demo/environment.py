@@ -143,8 +143,10 @@ class DemoOutput:
         """Print the introduction, with the dnslbctl command for the addresses in ``addresses``."""
         self._print(self._color("dnslb demo", _BOLD) + " · three real daemons, all on this machine")
         self._print("To watch it in the console, run in another terminal:")
-        leader_flag = f"--leader multi:///{','.join(addresses)}"
-        self._print(self._color(f"  {_program_command('dnslbctl')} {leader_flag}", _BLUE))
+        command = f"{_program_command('dnslbctl')} --leader multi:///{','.join(addresses)}"
+        self._print(self._color(f"  {command}", _BLUE))
+        self._print("To watch it in a browser, run this, and open the address that it prints:")
+        self._print(self._color(f"  {command} web", _BLUE))
         self._print(hint)
         self._print()
         self._print("The daemons check the servers web1 to web4; the leader writes the zone file.")

@@ -14,6 +14,7 @@ from tests.bench.interfaces.installation import ADDRESS_BY_SERVER, WAIT_S_MAX
 from tests.bench.interfaces.meter import average
 from tests.bench.interfaces.outage_year import DAY_S, write_year
 from tests.bench.interfaces.trial import SERVER, Trial
+from tests.bench.interfaces.web import measure_web
 from tests.bench.output import print_progress
 from tests.system.ports import HOST
 
@@ -260,6 +261,7 @@ MEASURE_BY_GROUP: dict[str, Callable[[Trial], None]] = {
     "year": measure_year,
     "routes": measure_routes,
     "console": measure_console,
+    "web": measure_web,
     "plan": measure_plan,
     "simulate": measure_simulate,
     "reload": measure_reload,  # After the replay, whose result a new name would change.

@@ -258,7 +258,8 @@ def test_the_demo_is_watched_in_the_console(tmp_path: Path) -> None:
         )
     try:
         wait_for(tuple, lambda: "Press Ctrl-C to stop" in output_path.read_text())
-        _, hint_line, command, *_ = output_path.read_text().splitlines()
+        _, hint_line, command, _, web_command, *_ = output_path.read_text().splitlines()
+        assert web_command == f"{command} web"
         assert hint_line == "To watch it in the console, run in another terminal:"
         console = Tmux(tmp_path, *CONSOLE_COMMAND, *command.split()[1:], **theme_environ())
         try:
