@@ -17,6 +17,7 @@ PATTERN_BY_GLOB = {
     "dnslbctl/__init__.py": rf'__version__ = "{VERSION_PATTERN}"',
     "docs/deploy/helm/dnslb/Chart.yaml": rf"(?m)^(?:version|appVersion): {VERSION_PATTERN}",
     "docs/deploy/kubernetes/*/kustomization.yaml": rf"newTag: {VERSION_PATTERN}",
+    "docs/deploy/helm/web-sidecar.yaml": rf"/dnslb:{VERSION_PATTERN}",
     "docs/**/*.md": rf"(?:/dnslb:|/dnslb_|venv /opt/dnslb-){VERSION_PATTERN}",
     "docs/guides/high-availability.md": rf" voter .* {VERSION_PATTERN} ",
     "docs/console/all.svg": rf"version&#160;{VERSION_PATTERN}",

@@ -84,6 +84,10 @@ def test_package_includes_the_manual_and_examples(deb_file: Path, tmp_path: Path
     sample_path = "dnslb/config/sample.toml"  # The README links to it.
     installed_sample = tmp_path / "usr/share/doc/dnslb" / sample_path
     assert installed_sample.read_text() == (ROOT / sample_path).read_text()
+    (web_unit,) = tmp_path.glob("**/systemd/system/dnslb-web.service")
+    assert "\nExecStart=/usr/bin/dnslbctl web " in web_unit.read_text()
+    assert "LoadCredential" not in web_unit.read_text()
+    subprocess.run([bin_dir / "python3", "-c", "import dnslbctl.web.server"], check=True, cwd="/")
 
 
 @pytest.mark.slow

@@ -344,6 +344,23 @@ def test_extra_args_reach_the_daemon() -> None:
 
 
 @pytest.mark.parametrize("election", ELECTIONS)
+def test_web_sidecar_shares_the_directory_of_the_control_socket(
+    kube_namespace: KubeNamespace, election: str
+) -> None:
+    values = str(CHART_DIR.with_name("web-sidecar.yaml"))
+    manifest = find_workload(render_chart("--set", f"election={election}", "--values", values))
+    response = dry_run_apply(kube_namespace, manifest)
+    assert response.is_success, response.text
+    daemon, web = response.json()["spec"]["template"]["spec"]["containers"]
+    (mount,) = web["volumeMounts"]
+    assert {"name": mount["name"], "mountPath": mount["mountPath"]} in daemon["volumeMounts"]
+    assert (web["command"], web["securityContext"]) == (
+        ["dnslbctl", "web"],
+        daemon["securityContext"],
+    )
+
+
+@pytest.mark.parametrize("election", ELECTIONS)
 def test_host_network_keeps_cluster_dns_and_needs_no_spare_node(
     kube_namespace: KubeNamespace, election: str
 ) -> None:

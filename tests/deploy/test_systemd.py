@@ -17,15 +17,18 @@ from tests.programs import require_program
 pytestmark = pytest.mark.slow
 
 UNITS = ("dnslb.service", "dnslb-agent.service")
+ALL_UNITS = (*UNITS, "dnslb-web.service")
 DROP_INS = sorted(path.name for path in (DIRECTORY / "dnslb.service.d").iterdir())
 SYSTEMD_TARGETS = ("sysinit", "basic", "shutdown", "network-online", "time-sync", "multi-user")
+GET_PAGE_COMMAND = """python3.15 -c 'from urllib.request import urlopen
+print(urlopen("http://127.0.0.1:8081/").read())'"""
 # Its own /healthz serves as the healthy endpoint.
 SETUP_SCRIPT = """
 cd docs/deploy/systemd
 rm /etc/systemd/system/dnslb.service.d/*
 install -m 644 -t /etc/systemd/system/dnslb.service.d \\
     dnslb.service.d/agents.conf dnslb.service.d/zone-files.conf
-install -m 644 -t /etc/systemd/system dnslb-agent.service
+install -m 644 -t /etc/systemd/system dnslb-agent.service dnslb-web.service
 install -d -m 700 /etc/dnslb/agent
 echo "AGENT_FLAGS=-name ams-1 -upstream https://127.0.0.1:8443" >/etc/dnslb/agent.env
 mkdir -p /var/lib/bind/dnslb
@@ -76,7 +79,7 @@ def run_systemd_analyze(root: Path, *args: str) -> tuple[int, str]:
     return result.returncode, result.stdout + result.stderr
 
 
-@pytest.mark.parametrize("unit", UNITS)
+@pytest.mark.parametrize("unit", ALL_UNITS)
 def test_systemd_finds_nothing_wrong(system_root: Path, unit: str) -> None:
     assert run_systemd_analyze(system_root, "verify", "--man=no", unit) == (0, "")
 
@@ -89,7 +92,7 @@ def test_systemd_verify_detects_a_broken_drop_in(system_root: Path, bad_setting:
     assert run_systemd_analyze(system_root, "verify", "--man=no", "dnslb.service") != (0, "")
 
 
-@pytest.mark.parametrize("unit", UNITS)
+@pytest.mark.parametrize("unit", ALL_UNITS)
 def test_unit_exposure_score_does_not_exceed_the_documented_one(
     system_root: Path, unit: str
 ) -> None:
@@ -105,14 +108,15 @@ def test_unit_exposure_score_does_not_exceed_the_documented_one(
     assert (exit_code, float(score_match[1]) <= float(documented_match[1]) + 0.3) == (0, True)
 
 
-def test_sysusers_file_creates_the_dnslb_user(system_root: Path) -> None:
+def test_sysusers_file_creates_the_users_of_the_units(system_root: Path) -> None:
     (system_root / "etc/sysusers.d").mkdir()
     shutil.copy(DIRECTORY / "dnslb.sysusers", system_root / "etc/sysusers.d/dnslb.conf")
     subprocess.run(
         ["systemd-sysusers", f"--root={system_root}"], check=True, capture_output=True, text=True
     )
-    passwd_fields = (system_root / "etc/passwd").read_text().splitlines()[-1].split(":")
-    assert passwd_fields[0] == "dnslb"
+    lines = (system_root / "etc/passwd").read_text().splitlines()
+    passwd_fields, web_fields = (line.split(":") for line in lines[-2:])
+    assert (passwd_fields[0], web_fields[0]) == ("dnslb", "dnslb-web")
     assert passwd_fields[4:6] == ["dnslb, a DNS controller", "/var/lib/dnslb"]
     assert "dnslb:" in (system_root / "etc/group").read_text()
 
@@ -173,6 +177,13 @@ def test_systemd_guide_runs_zone_files_and_an_agent_on_one_host(
     host.run("setpriv --reuid=kim --regid=kim --init-groups dnslbctl status")
     run_as_nobody = "setpriv --reuid=65534 --regid=65534 --clear-groups"
     assert "exit code 3" in host.run(f"{run_as_nobody} dnslbctl status || echo exit code $?")
+
+    host.run("systemctl start dnslb-web")
+    wait_for(lambda: 'id="name-www.example.org"' in host.run(f"{GET_PAGE_COMMAND} || true"))
+    flags = "--public www.example.org --to /var/lib/dnslb-web/index.html"
+    host.run(f"echo WEB_FLAGS={flags} >/etc/dnslb/web.env && systemctl restart dnslb-web")
+    read_page = f"{run_as_nobody} cat /var/lib/dnslb-web/index.html || true"
+    wait_for(lambda: 'id="name-www.example.org"' in host.run(read_page))
 
     host.run("systemctl reload dnslb")
     host.run("sed -i '1i typo = 1' /etc/dnslb/dnslb.toml")
