@@ -16,12 +16,8 @@ from dnslb.api.server_names import NO_SERVER_NAMES, server_labels
 from dnslb.api.text import join_limited
 from dnslb.control.history.outage_timelines import OutageHistory, Span, Timeline
 from dnslb.model.votes.availability import AvailabilityStats
-from dnslb.model.votes.conditions import Cause, Condition, SubjectKind
+from dnslb.model.votes.conditions import FIRST_CHECKS_S, Cause, Condition, SubjectKind
 
-_FIRST_CHECKS_S = 60.0
-"""How long the first checks after a start may take. The time before a name's first result is not
-listed as a period of its own, and one passing check does not yet end a partial outage.
-"""
 _SERVERS_NAMED_MAX = 3
 
 
@@ -173,7 +169,8 @@ def _find_spells(timeline: Timeline) -> list[_Spell]:
         elif current and condition == "unknown":
             current.end_wall = next_wall
         elif current and condition is not None:
-            awaits_checks = was_blind and condition == "up" and next_wall - wall < _FIRST_CHECKS_S
+            # After a start, a passing check can have its result before the failed one.
+            awaits_checks = was_blind and condition == "up" and next_wall - wall < FIRST_CHECKS_S
             if not (awaits_checks and current.kind == "partly-down"):
                 current = None
         was_blind = condition in (None, "unknown")
@@ -198,7 +195,8 @@ def _gaps(spans: Iterable[Span], period: Span) -> Iterator[Span]:
 
 
 def _is_long(span: Span) -> bool:
-    return span[1] - span[0] >= _FIRST_CHECKS_S
+    """Return whether a gap is more than the wait for the first results after a start."""
+    return span[1] - span[0] >= FIRST_CHECKS_S
 
 
 def _duration_s(spans: Iterable[Span]) -> float:

@@ -1,17 +1,17 @@
 """Builds one timeline for each name or server from the recordings of several members. No I/O."""
 
 import math
-from collections import Counter, defaultdict
+from bisect import bisect_right
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cache
-from itertools import groupby
 from operator import itemgetter
 from typing import NamedTuple
 
 from dnslb.api.server_names import group_by_server
 from dnslb.control.history.availability import STATE_RANKS, merge_timelines, without_aliases
-from dnslb.model.votes.conditions import Reading, Recording, SubjectKind
-from dnslb.model.votes.server_states import combined_state
+from dnslb.model.votes.conditions import Condition, Reading, Recording, SubjectKind
+from dnslb.model.votes.server_states import EndpointHistory, server_transitions
 
 type Step = tuple[float, Reading | None]
 """A time, and the reading from then on; None while nothing is recorded."""
@@ -20,7 +20,7 @@ type Span = tuple[float, float]
 
 
 class OutageHistory(NamedTuple):
-    """What the members together know about a period."""
+    """The merged history of all members."""
 
     timelines: Mapping[str, Timeline]
     """By name or address. Each ends with None."""
@@ -125,19 +125,22 @@ def join_addresses(
 
 
 def _joined_steps(addresses: Sequence[str], timelines: Mapping[str, Timeline]) -> Iterator[Step]:
-    steps = [(wall, address, new) for address in addresses for wall, new in timelines[address]]
-    readings: dict[str, Reading] = {}
-    for wall, simultaneous in groupby(sorted(steps, key=itemgetter(0)), itemgetter(0)):
-        for _, address, reading in simultaneous:
-            if reading is None:
-                readings.pop(address, None)
-            else:
-                readings[address] = reading
-        yield wall, _joined_reading(readings)
+    histories = [
+        EndpointHistory([(wall, reading and reading[0]) for wall, reading in timelines[address]])
+        for address in addresses
+    ]
+    for step in server_transitions(histories):
+        readings = {address: _reading_at(timelines[address], step.wall) for address in addresses}
+        known = {address: reading for address, reading in readings.items() if reading}
+        yield step.wall, _joined_reading(step.state, known)
 
 
-def _joined_reading(readings: Mapping[str, Reading]) -> Reading | None:
-    state = combined_state(Counter(condition for condition, _ in readings.values()))
+def _reading_at(timeline: Timeline, wall: float) -> Reading | None:
+    index = bisect_right(timeline, wall, key=itemgetter(0))
+    return timeline[index - 1][1] if index else None
+
+
+def _joined_reading(state: Condition | None, readings: Mapping[str, Reading]) -> Reading | None:
     if state is None:
         return None
     if state != "partly-down":

@@ -81,7 +81,7 @@ def _summarize(
     transitions = [step for step in server_transitions(endpoints) if step.wall < until_wall]
     transitions.append(ServerTransition(until_wall, None))
     outages = _find_outages(transitions, was_recording)
-    for (from_wall, state, _), (to_wall, _, _) in pairwise(transitions):
+    for (from_wall, state, *_), (to_wall, *_) in pairwise(transitions):
         if state is None or state == "spare":
             continue
         seconds[state] += to_wall - from_wall
@@ -147,7 +147,7 @@ def _find_outages(
     outages: list[_Outage] = []
     until_wall = transitions[-1].wall
     has_recovered = True
-    for (wall, state, is_passing), following in pairwise(transitions):
+    for (wall, state, is_passing, _), following in pairwise(transitions):
         if state == "down":
             start_wall, _, down_s = _Outage(wall, None, 0.0) if has_recovered else outages.pop()
             outages.append(_Outage(start_wall, None, down_s + following.wall - wall))

@@ -41,7 +41,7 @@ class _Source(NamedTuple):
 
     @property
     def handover_wall(self) -> float | None:
-        """When the next file took over, by this file's clock; None if something is missing."""
+        """The time at which the next file took over, by this file's clock; None after a gap."""
         if self.next_file is None or not is_continued_by(self.file, self.next_file):
             return None
         return self.next_file.header.wall - self.next_file.header.jumped_s

@@ -12,6 +12,8 @@ import msgspec
 from dnslb.model.grouping import group_pairs
 
 FULL_MONTHS_KEPT = 13
+FIRST_CHECKS_S = 60.0
+"""How long the first checks after a start may take."""
 
 type Condition = Literal["up", "partly-down", "down", "planned", "spare", "unknown"]
 
@@ -33,7 +35,7 @@ class ConditionChange(msgspec.Struct, array_like=True, gc=False):
 
 
 class Recording(msgspec.Struct, kw_only=True, omit_defaults=True):
-    """What one process observed without interruption. Nothing has a condition outside of it."""
+    """The conditions that one process observed without interruption; all end with it."""
 
     run: str
     """Identifies the process."""

@@ -6,8 +6,7 @@ from itertools import groupby
 from operator import itemgetter
 from typing import NamedTuple
 
-from dnslb.model.votes.availability import StateTransition
-from dnslb.model.votes.conditions import Condition
+from dnslb.model.votes.conditions import FIRST_CHECKS_S, Condition
 
 _STATES_BY_PRECEDENCE: tuple[Condition, ...] = (
     "partly-down",
@@ -20,10 +19,10 @@ _STATES_BY_PRECEDENCE: tuple[Condition, ...] = (
 
 
 class EndpointHistory(NamedTuple):
-    """The health states of an endpoint, and the start and end of each of its drains."""
+    """The states of an endpoint or a whole address, and the start and end of each drain."""
 
-    transitions: Sequence[StateTransition]
-    drains: Sequence[tuple[float, float]]
+    transitions: Sequence[tuple[float, Condition | None]]
+    drains: Sequence[tuple[float, float]] = ()
 
 
 class ServerTransition(NamedTuple):
@@ -33,17 +32,41 @@ class ServerTransition(NamedTuple):
     state: Condition | None
     is_passing: bool = False
     """Whether any check passes, even if its endpoint is drained."""
+    awaits_results: bool = False
+    """Whether the health of any endpoint is unknown."""
 
 
-def combined_state(counts: Mapping[str | None, int]) -> Condition | None:
+def _combined_state(counts: Mapping[str | None, int]) -> Condition | None:
     """Return a server's state, given how many of its endpoints or addresses have each state."""
     if counts.get("down") and counts.get("up"):
         return "partly-down"
     return next((state for state in _STATES_BY_PRECEDENCE if counts.get(state)), None)
 
 
-def server_transitions(endpoints: Sequence[EndpointHistory]) -> Iterator[ServerTransition]:
-    """Yield the server's state at each time when the health or drain of an endpoint changed."""
+def server_transitions(endpoints: Sequence[EndpointHistory]) -> list[ServerTransition]:
+    """Return the server's state at each time when the health or drain of an endpoint changed.
+
+    After a start, a partly down server looks down until its first passing check has a result. That
+    time counts as unknown, or each restart of dnslb could add an outage.
+    """
+    transitions = [*_observed_transitions(endpoints)]
+    # The transitions to "down" since the state was last unknown, while results were outstanding.
+    early: list[int] = []
+    is_starting = True
+    for index, step in enumerate(transitions):
+        if step.state == "down" and step.awaits_results and is_starting:
+            early.append(index)
+            continue
+        is_soon = bool(early) and step.wall - transitions[early[0]].wall < FIRST_CHECKS_S
+        if is_soon and step.state == "partly-down":
+            for early_index in early:
+                transitions[early_index] = transitions[early_index]._replace(state="unknown")
+        early.clear()
+        is_starting = step.state in (None, "unknown")
+    return transitions
+
+
+def _observed_transitions(endpoints: Sequence[EndpointHistory]) -> Iterator[ServerTransition]:
     steps: list[tuple[float, int, str | bool | None]] = []
     for index, endpoint in enumerate(endpoints):
         steps += [(wall, index, state) for wall, state in endpoint.transitions]
@@ -66,4 +89,6 @@ def server_transitions(endpoints: Sequence[EndpointHistory]) -> Iterator[ServerT
                 passing_count += (value == "up") - (health[index] == "up")
                 health[index] = value
             counts[condition(index)] += 1
-        yield ServerTransition(wall, combined_state(counts), passing_count > 0)
+        yield ServerTransition(
+            wall, _combined_state(counts), passing_count > 0, counts["unknown"] > 0
+        )

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+from dataclasses import replace
 
 import pytest
 
@@ -10,6 +11,7 @@ from dnslb.journal.outages.store import OutageStore
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure
 from dnslb.model.votes.conditions import Month
+from tests.decide.controller_sim import make_balancer, make_endpoint, settings
 from tests.journal.outages.reports import (
     API,
     SETTINGS,
@@ -151,3 +153,23 @@ async def test_deleted_journal_keeps_the_stored_outages(journal) -> None:
     sim.controller.rotate(sim.now.wall)
     expire_closed_files(journal)
     assert [seconds for _, _, seconds, _ in outages_in(await report_of(sim, journal))] == [60, 20]
+
+
+@pytest.mark.parametrize("other_address", [C, "2001:db8::3"])
+async def test_server_is_not_down_because_its_failed_check_is_the_first_after_a_restart(
+    journal, other_address
+) -> None:
+    failing = make_endpoint(f"tcp://{C}:8080")
+    server_names = ((C, "web3"), (other_address, "web3"))
+    config = settings(
+        replace(make_balancer(API, failing), server_names=server_names),
+        replace(make_balancer(WWW, other_address), server_names=server_names),
+    )
+    sim = start(journal, config)
+    hold(sim, 40, {failing.monitor.url: "down"})
+    sim = restart_sim(sim, journal, "second", 5)
+    hold(sim, 2, {failing.monitor.url: "down"})
+    hold(sim, 20, {config.by_name[WWW].endpoints[0].monitor.url: "up"})
+    report = await report_of(sim, journal, kind="server")
+    assert [row[:3] for row in outages_in(report)] == [("web3", "partly-down", 60)]
+    assert report["uptime"][0]["available"] == 1
