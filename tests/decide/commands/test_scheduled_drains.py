@@ -2,6 +2,7 @@
 
 import pytest
 
+from dnslb.control.command_preview import build_preview
 from dnslb.decide.coordination.drain_scheduler import MISSED_ALERT_S, RETRY_S
 from dnslb.decide.events_and_actions import LeaseChanged, RespondToCommand, SettingsChanged
 from dnslb.decide.state.override_expiry import CLOCK_TRUST_DELAY_S
@@ -333,9 +334,11 @@ def test_delayed_clear_is_superseded_by_the_start_but_not_by_the_scheduling() ->
 
 def test_forecast_judges_scheduled_drains_together_and_stores_nothing() -> None:
     sim = start(A, B)
-    window = {"starts_wall": sim.now.wall + LEAD_S, "expires_wall": sim.now.wall + 2 * LEAD_S}
-    commands = [Command("drain", (a,), "kim", **window) for a in (A, B)]  # type: ignore[arg-type]
+    commands = [Command("drain", (a,), "kim", starts_wall=sim.now.wall + LEAD_S) for a in (A, B)]
     forecast = run_to_completion(sim.controller.forecast(commands, sim.now))
     assert [outcome.is_refused for outcome in forecast.commands] == [False, True]
+    assert [effect["text"] for effect in build_preview(commands, forecast)["effects"][:1]] == [
+        "DNS stays as it is for now; if nothing else changes, then at the start:"
+    ]
     assert forecast.names[0].withdrawn == {A}
     assert sim.state.windows == {}
