@@ -1,9 +1,10 @@
 """Keeps the days of the uptime bars current, with few and small reports.
 
-The first report covers all days, and later ones only the unfinished day. They follow each other
-quickly only after a change of health, because a quiet day's bar stays the same.
+The first report covers all days, and later ones only the unfinished day. They are rare unless
+health changes or an outage lasts, because a quiet day's bar stays the same.
 """
 
+import math
 from concurrent.futures import Future
 from threading import Thread
 from typing import NamedTuple
@@ -14,9 +15,10 @@ from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.web.days import DAY_S, History, extend_history, first_day_at
 from dnslbctl.web.view import HistoryState
 
-AFTER_CHANGE_S = 90.0
-"""How long the report can take to reflect a change of health."""
-INTERVAL_AFTER_CHANGE_S = 15.0
+AFTER_CHANGE_S = 15.0
+"""How long the journal can take to record a change of health."""
+SETTLED_S = 90.0
+"""How long the report can take to tell a clean failover from a name that is partly down."""
 INTERVAL_DURING_OUTAGE_S = 60.0
 INTERVAL_S = 600.0
 INCOMPLETE_KEPT_S = 3600.0
@@ -38,7 +40,8 @@ class HistoryFetcher:
         self._pending: Future[_Fetched] | None = None
         self._requested_s: float | None = None
         self._health: object = None
-        self._changed_s = 0.0
+        self._due_after_change_s = math.inf
+        self._settled_s = 0.0
         self._incomplete_since_s: float | None = None
         """When the first report arrived that lacked some of the data in `state`."""
 
@@ -48,24 +51,24 @@ class HistoryFetcher:
         health = model.status["loadbalancers"], model.status["dead_in_dns"]["addresses"]
         if health != self._health:
             self._health = health
-            self._changed_s = now_s
+            self._due_after_change_s = min(self._due_after_change_s, now_s + AFTER_CHANGE_S)
+            self._settled_s = now_s + SETTLED_S
         if self._pending is not None and self._pending.done():
             self._accept(self._pending, now_s)
             self._pending = None
         if self._pending is None and self._is_due(model, now_s):
+            if self._requested_s is None or now_s >= self._due_after_change_s:
+                self._due_after_change_s = math.inf
             self._requested_s = now_s
             self._pending = self._request(client, now_s)
 
     def _is_due(self, model: ViewModel, now_s: float) -> bool:
         if self._requested_s is None or now_s // DAY_S != self._requested_s // DAY_S:
             return True
+        if now_s >= self._due_after_change_s or self._requested_s < self._settled_s <= now_s:
+            return True
         has_outage = model.status["loadbalancers"]["down"] or model.status["dead_in_dns"]["names"]
-        if self._requested_s < self._changed_s + AFTER_CHANGE_S:
-            interval_s = INTERVAL_AFTER_CHANGE_S
-        elif has_outage or self.state.problem:
-            interval_s = INTERVAL_DURING_OUTAGE_S
-        else:
-            interval_s = INTERVAL_S
+        interval_s = INTERVAL_DURING_OUTAGE_S if has_outage or self.state.problem else INTERVAL_S
         return not 0 <= now_s - self._requested_s < interval_s
 
     def _request(self, client: Client, now_s: float) -> Future[_Fetched]:

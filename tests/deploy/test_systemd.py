@@ -48,7 +48,7 @@ healthd-listen = "127.0.0.1:8443"
 
 [lb."www.example.org"]
 endpoints = [
-  { monitor = "http://127.0.0.1:8080/healthz", address = "192.0.2.1" },
+  { monitor = "http://127.0.0.1:3649/healthz", address = "192.0.2.1" },
   { monitor = "ssh://127.0.0.1:2222", address = "192.0.2.1" },
 ]
 up-after = 0

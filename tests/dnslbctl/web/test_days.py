@@ -125,16 +125,15 @@ class Fetching:
 
 def test_quiet_daemon_gets_one_whole_request_and_then_few_small_ones():
     fetching = Fetching()
-    first, *later = fetching.run(120)
-    assert (first, set(later)) == (DAY_COUNT, {1})
+    assert fetching.run(120) == [DAY_COUNT, 1]
     assert fetching.run(3600) == [1] * 6
 
 
-def test_change_of_health_is_requested_soon():
+def test_change_of_health_is_requested_once_recorded_and_once_settled():
     fetching = Fetching()
     fetching.run(300)
-    fetching.status = {**fetching.status, "loadbalancers": {"down": 1}}
-    assert fetching.run(5) == [1]
+    fetching.status = {**fetching.status, "loadbalancers": {"down": 0, "degraded": 1}}
+    assert [fetching.run(seconds) for seconds in (15, 5, 70, 5, 300)] == [[], [1], [], [1], []]
 
 
 def test_yesterday_is_requested_until_it_has_settled():
