@@ -103,7 +103,8 @@ class LocalListeners:
         )
         self._servers = [api_server, metrics_server]
         async with trio.open_nursery() as nursery:
-            await nursery.start(metrics_server.serve, self._metrics_listeners)
+            if self._metrics_listeners:
+                await nursery.start(metrics_server.serve, self._metrics_listeners)
             await nursery.start(api_server.serve, [self._socket])
             task_status.started()
 
