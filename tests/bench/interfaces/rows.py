@@ -209,7 +209,6 @@ def measure_reload(trial: Trial) -> None:
     trial.record(
         "dnslbctl reload", average([trial.meter.measure(site.reload) for _ in range(RELOAD_COUNT)])
     )
-    trial.measure_commands("dnslbctl reload --all --check", "dnslbctl reload --all")
     site.write_configs(name_count + 1)
     trial.measure_change("dnslbctl reload, with one more name", reload_and_publish)
     site.write_configs(name_count)
@@ -217,6 +216,10 @@ def measure_reload(trial: Trial) -> None:
     trial.run(f"dnslbctl release {site.name(name_count)} --delete --yes")
     site.wait_until_published(SERVER, name_count)
     trial.meter.settle()
+
+
+def measure_reload_all(trial: Trial) -> None:
+    trial.measure_commands("dnslbctl reload --all --check", "dnslbctl reload --all")
 
 
 def measure_plan(trial: Trial) -> None:
@@ -266,6 +269,7 @@ MEASURE_BY_GROUP: dict[str, Callable[[Trial], None]] = {
     "simulate": measure_simulate,
     "reload": measure_reload,  # After the replay, whose result a new name would change.
     "ack": measure_ack,  # Late, since its incident stays open for minutes.
+    "reload-all": measure_reload_all,
     "restart": measure_restart,
 }
 """The groups, in the order in which they run."""
