@@ -24,6 +24,7 @@ _COMMAND_KEYS = (
     ("x", "act on the alert, or show troubleshooting commands"),
     ("d  f  c", "drain; force up or down; clear the override"),
     ("space  v", "mark a row; start or end a range of marked rows"),
+    ("M", "start, schedule or end the maintenance of a name"),
     ("p", "pause or resume DNS updates"),
     ("A", "acknowledge an incident"),
     ("S", "sync with the provider now"),

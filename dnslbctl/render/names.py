@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 
 from dnslb.api.codec import from_time, to_time
 from dnslb.api.labels import format_labels
+from dnslb.api.window_text import describe_maintenance
 from dnslbctl.render.maintenance import describe_window
 from dnslbctl.text.display_terms import STATE_STYLE
 from dnslbctl.text.output import (
@@ -132,9 +133,10 @@ def name_lines(row: messages.Name, now_s: float, terminal: Terminal) -> list[Lin
         expiry = f"certificate valid until {sanitize(certificate['expires_at'][:10])}"
         heading += [(", ", ""), (expiry, tone)]
     lines: list[Line] = [heading]
-    if row["note"]:
+    window = row["maintenance"]
+    if row["note"] and not (window and row["note"] == describe_maintenance(window)):
         lines.append([note_cell(row)])
-    if window := row["maintenance"]:
+    if window:
         lines.append([("maintenance  ", "dim"), (describe_window(window, to_time(now_s)), "")])
     lines.append([("in DNS  ", "dim"), servers_cell(row)])
     if row["labels"]:

@@ -28,6 +28,7 @@ _DROP_ORDER = ("palette", "pause", "why", "filter", "force", "uptime", "incident
 """The actions whose hints are left out, in this order, until the key bar fits."""
 _WHY_HINT = ("w", "Why", "why")
 _PAUSE_HINT = ("p", "Pause", "pause")
+_MAINTENANCE_HINT = ("M", "Maintenance", "maintenance")
 _OVERRIDE_HINTS = (("d", "Drain", "drain"), ("f", "Force", "force"), ("c", "Clear", "clear"))
 _HINTS_BY_PANE: dict[str, tuple[KeyHint, ...]] = {
     "now": (*_HISTORY_HINTS, _WHY_HINT, _PAUSE_HINT),
@@ -154,6 +155,9 @@ class BarRenderer:
     def _hints(self, pane: str, *, uses_raft: bool, step: str, marked: int) -> tuple[KeyHint, ...]:
         """Return the hints for a pane's own keys; the parameters are those of `key_bar`."""
         hints = _HINTS_BY_PANE[pane] if pane != "members" or uses_raft else ()
+        if pane == "endpoints" and self._formatter.view == "names":
+            # For a whole name, maintenance is what an operator usually wants, and not a drain.
+            hints = (_MAINTENANCE_HINT, *(hint for hint in hints if hint[2] != "drain"))
         if self._read_only:
             hints = tuple(hint for hint in hints if hint[2] in _READ_ONLY_ACTIONS)
         next_view = NEXT_VIEW[self._formatter.view].capitalize()

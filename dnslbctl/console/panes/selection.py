@@ -142,6 +142,14 @@ class SelectionResolver:
             case _:
                 return None
 
+    def names(self) -> list[str]:
+        """Return the load balancers of the marked endpoints, or else that of the selected row."""
+        marks = self._pane_manager.marks["endpoints"]
+        if self._pane_manager.active == "endpoints" and marks.keys:
+            return [*dict.fromkeys(str(key[0]) for key in marks.keys if isinstance(key, tuple))]
+        name = self.balancer_name()
+        return [name] if name is not None and name in self._model.lbs else []
+
     def member(self) -> messages.Member | None:
         """Return the selected member, or the member that the selected alert refers to."""
         alert = self.alert()
