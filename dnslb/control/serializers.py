@@ -148,6 +148,7 @@ def status_message(
         "overrides_total": len(overrides),
         "flapping": flapping_message(status),
         "incidents": incident_messages(status, now.wall),
+        "maintenance": maintenance_summary(status),
         "names_awaiting_evaluation": status.unevaluated_count,
         "names_awaiting_checks": sum(view.awaits_page_checks for view in lbs),
         "names_awaiting_up_after": sum(view.only_awaits_up_after for view in unhealthy_lbs),
@@ -160,8 +161,8 @@ def status_message(
     for key in optional_keys:
         if not message[key]:
             del message[key]
-    if maintenance := maintenance_summary(status):
-        message["maintenance"] = maintenance
+    if not message["maintenance"]["windows_total"]:
+        del message["maintenance"]
     return message
 
 

@@ -64,15 +64,14 @@ def maintenance_messages(status: ControllerStatus, name: str) -> list[messages.M
     return [_maintenance_message(w, is_active=w.is_active(now_wall)) for w in windows]
 
 
-def maintenance_summary(status: ControllerStatus) -> messages.MaintenanceSummary | None:
-    """Sum up the maintenance of all names, or return None if none is active or scheduled."""
+def maintenance_summary(status: ControllerStatus) -> messages.MaintenanceSummary:
+    """Sum up the active and the scheduled maintenance of all names."""
     now_wall = status.at.wall
     names = sorted(status.operator.maintenance_by_name)
     windows = (w for name in names for w in maintenance_windows(status.operator, name, now_wall))
     groups = sorted(group_by(windows, lambda w: (w.start_wall, w.end_wall, w.reason, w.by)).items())
-    if not groups:
-        return None
-    states = [view.state for view in status.loadbalancers.values() if view.maintenance]
+    views = status.loadbalancers.values() if groups else ()
+    states = [view.state for view in views if view.maintenance]
     return {
         "names": len(states),
         "degraded": states.count("degraded"),

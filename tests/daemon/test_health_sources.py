@@ -20,6 +20,7 @@ from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
 from dnslb.ports import DeliverReport
 from tests.config.loading import ConfigLoader
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings as make_settings
 from tests.doubles.operations import ep, make_lb_view, make_status
 
 ONE_AGENT_SETTINGS = Settings(agents=("m2",))
@@ -93,6 +94,29 @@ async def test_failed_endpoints_are_rechecked_first_when_an_override_ends(
         sources.recheck_ended_overrides(make_operator_state(make_drain("", "site:fra")), status)
         sources.stop()
     assert prober.rechecked_hosts == ["192.0.2.3", "192.0.2.1", "192.0.2.2"]
+
+
+async def test_name_is_rechecked_once_when_its_maintenance_ends(
+    loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    prober = FakeProber()
+    monkeypatch.setattr("dnslb.daemon.health_sources.make_prober", lambda *_: prober)
+    config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
+    lbs = (make_balancer("a.example.org", "192.0.2.1"), make_balancer("b.example.org", "192.0.2.2"))
+    sim = ControllerSim(make_settings(*lbs)).start()
+    mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
+    settings = replace(ONE_AGENT_SETTINGS, loadbalancers=lbs)
+    sources = HealthSourceManager(config, Clock(), settings, *mocks, Counters())
+    assert sim.command("maintenance", "b.example.org", expires_wall=sim.now.wall + 100).ok
+    rechecked_hosts = []
+    async with trio.open_nursery() as nursery:
+        await nursery.start(sources.run)
+        for _ in range(3):
+            sim.wait(60)
+            sources.recheck_ended_maintenance(sim.status)
+            rechecked_hosts.append([*prober.rechecked_hosts])
+        sources.stop()
+    assert rechecked_hosts == [[], ["192.0.2.2"], ["192.0.2.2"]]
 
 
 async def test_endpoint_is_rechecked_when_its_override_ends(

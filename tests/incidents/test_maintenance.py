@@ -83,7 +83,7 @@ def test_open_page_closes_at_the_start_and_a_new_one_opens_at_the_end(rig) -> No
     (resolution,) = rig.log.due_messages(rig.sim.now)
     payload = build_payload(resolution, "one", rig.sim.now.wall)
     assert (payload["state"], payload["in_maintenance"]) == ("resolved", True)
-    assert "(not recovered, but in maintenance)" in payload["text"]
+    assert "; not recovered, but in maintenance; " in payload["text"]
     assert len(firing(rig.collect_incidents(80))) == 1
     (second,) = rig.log.incidents
     assert second.id != first.id

@@ -16,7 +16,7 @@ from dataclasses import replace
 from typing import NamedTuple
 
 from dnslb.decide.commands.context import CommandContext
-from dnslb.decide.commands.maintenance_commands import MAINTENANCE_COMMANDS, selects_name
+from dnslb.decide.commands.maintenance_commands import MAINTENANCE_COMMANDS
 from dnslb.decide.commands.operator_commands import validate_command
 from dnslb.decide.commands.override_commands import (
     OVERRIDE_COMMANDS,
@@ -37,6 +37,7 @@ from dnslb.model.operator_commands import (
     CommandRecord,
     OperatorState,
 )
+from dnslb.model.views.maintenance import selects_name
 
 _RESTORING_KINDS = ("clear", "force-up", "resume", "approve")
 """The commands that can put an address back into DNS."""
@@ -226,7 +227,7 @@ def _covers(
     if command.kind in MAINTENANCE_COMMANDS:
         # Windows coexist, so only the order of a start and an end matters.
         is_opposite = record.kind in MAINTENANCE_COMMANDS and record.kind != command.kind
-        return is_opposite and selects_name(record.subjects, effect.subject, context)
+        return is_opposite and selects_name(record.subjects, context.balancers[effect.subject].lb)
     if command.kind in OVERRIDE_COMMANDS:
         return record.kind in OVERRIDE_COMMANDS and selects_override(
             record.subjects[0], record.lb, (effect.lb, effect.subject), context

@@ -99,18 +99,6 @@ def _is_selected(window: Window, command: Command, now: Now) -> bool:
 # -------------------------------------------------------------------------------------------- names
 
 
-def selects_name(subjects: Iterable[str], lb: str, context: CommandContext) -> bool:
-    """Return whether the subjects of an accepted command select this load balancer."""
-    labels = context.balancers[lb].lb.labels
-    for subject in subjects:
-        if subject.startswith(LABEL_PREFIX):
-            if has_labels(labels, parse_selector(subject.removeprefix(LABEL_PREFIX))):
-                return True
-        elif plain_name(parse_qualified_name(subject)) == plain_name(lb):
-            return True
-    return False
-
-
 def _select_names(
     subjects: Sequence[str], context: CommandContext, *, unconfigured: Collection[str] = ()
 ) -> list[str]:

@@ -6,8 +6,11 @@ A window's subject is the name as it appears in DNS, so it covers that name at e
 from collections.abc import Iterable
 from dataclasses import replace
 
-from dnslb.model.names import plain_name
-from dnslb.model.operator_commands import OperatorState
+from dnslb.api.labels import InvalidLabel, has_labels, parse_selector
+from dnslb.errors import InvalidValue
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.names import parse_qualified_name, plain_name
+from dnslb.model.operator_commands import LABEL_PREFIX, OperatorState
 from dnslb.model.windows import Window
 
 
@@ -37,6 +40,20 @@ def next_maintenance(operator: OperatorState, name: str, now_wall: float) -> Win
         return None
     windows = maintenance_windows(operator, name, now_wall)
     return next((window for window in windows if window.start_wall > now_wall), None)
+
+
+def selects_name(subjects: Iterable[str], lb: LoadBalancer) -> bool:
+    """Return whether a maintenance command's subjects select a load balancer."""
+    return any(_selects(subject, lb) for subject in subjects)
+
+
+def _selects(subject: str, lb: LoadBalancer) -> bool:
+    try:
+        if subject.startswith(LABEL_PREFIX):
+            return has_labels(lb.labels, parse_selector(subject.removeprefix(LABEL_PREFIX)))
+        return plain_name(parse_qualified_name(subject)) == plain_name(lb.name)
+    except InvalidLabel, InvalidValue:
+        return False  # The controller refuses the command, and says why.
 
 
 def _extended(window: Window, sorted_windows: Iterable[Window]) -> Window:

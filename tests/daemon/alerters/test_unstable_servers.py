@@ -158,3 +158,12 @@ def test_drain_is_not_suggested_once_another_server_flaps(other, failure_count, 
     list(UnstableServerAlerter(alerts, "a1").update(sim.status, sim.settings, None))
     (warning,) = (a for a in alerts.merge_into(sim.status).attention if a.kind == "unstable")
     assert ("dnslbctl drain" in warning.next) == suggests_drain
+
+
+def test_errors_during_maintenance_raise_no_warning_afterwards():
+    installation = Installation()
+    sim = installation.sim
+    assert sim.command("maintenance", "n0.example.org", expires_wall=sim.now.wall + 5).ok
+    assert installation.run(360, error_rate=0.3) == set()
+    sim.wait(10)
+    assert installation.run(60, error_rate=0) == set()

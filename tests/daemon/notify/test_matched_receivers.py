@@ -359,3 +359,36 @@ async def test_changed_match_gets_nothing_of_the_old_names(autojump_clock):
         await installation.wait(90)
     assert received(leader, "globex") == [PAGE]
     assert installation.store.state.incidents == ()
+
+
+def start_maintenance(installation: Installation, seconds: float) -> None:
+    sim = installation.sim
+    assert sim.command("maintenance", SHOP, expires_wall=sim.now.wall + seconds).ok
+
+
+async def test_first_outage_pages_within_a_minute_of_the_end_under_a_new_leader(autojump_clock):
+    installation = Installation(shop(WEB1, WEB2))
+    async with installation.member() as old_leader:
+        start_maintenance(installation, 200)
+        installation.vote("down", WEB1, WEB2)
+        await installation.wait(195)
+    async with installation.member() as leader:
+        await installation.wait(2)
+        assert received(old_leader, "ops") == received(leader, "ops") == []
+        await installation.wait(60)
+        assert received(leader, "ops") == received(leader, "acme") == [PAGE]
+
+
+async def test_customer_learns_that_its_part_of_a_page_ended_for_maintenance(autojump_clock):
+    installation = Installation(shop(WEB1, WEB2), rival(WEB1, WEB2))
+    async with installation.member() as leader:
+        installation.vote("down", WEB1, WEB2)
+        await installation.wait(60)
+        start_maintenance(installation, 100)
+        await installation.wait(99)
+        assert received(leader, "acme") == [PAGE, RESOLUTION]
+        assert payloads(leader, "acme")[-1]["in_maintenance"]
+        assert received(leader, "ops") == received(leader, "globex") == [PAGE]
+        await installation.wait(60)
+        assert received(leader, "acme") == [PAGE, RESOLUTION, PAGE]
+        assert received(leader, "ops") == [PAGE, PAGE]

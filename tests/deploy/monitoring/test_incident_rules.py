@@ -258,6 +258,19 @@ def test_half_down_outlasts_further_failures_and_unknown_health(tmp_path: Path) 
     assert_firing_at_minutes(tmp_path, values_by_series, "DnslbHalfDown", expected)
 
 
+def test_half_down_ends_with_maintenance_and_returns_after_it(tmp_path: Path) -> None:
+    maintenance = series_name("dnslb_lb_maintenance_end_timestamp_seconds", lb="www")
+    values_by_series = {
+        series_name("dnslb_lease_held"): "1x25",
+        series_name("etcdcontroller_lb_total_endpoints", lb="www"): "2x25",
+        series_name("dnslb_lb_dead_endpoints", lb="www"): "1x25",
+        series_name("etcdcontroller_lb_healthy_endpoints", lb="www"): "1x25",
+        maintenance: "_x6 960x9 stale",
+    }
+    expected = {5: True, 7: False, 15: False, 22: True}
+    assert_firing_at_minutes(tmp_path, values_by_series, "DnslbHalfDown", expected)
+
+
 def test_missing_leader_outlasts_the_last_member(tmp_path: Path) -> None:
     values_by_series = {
         series_name("up"): "1x2 0x5 1x9",
