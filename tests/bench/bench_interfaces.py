@@ -10,6 +10,7 @@ all names are in one zone. With --zones, each has its own. --rows selects groups
     failover   a server fails and recovers, which gives the journal a history; always measured
     degraded   a second in which one server is down
     drain      draining and clearing a server, in all names and in one
+    planned    starting and ending the maintenance of one name
     queries    the commands that show the current state
     history    the commands that read the journal, for all names and for one
     year       the outage report, after a year with a server failure each week

@@ -258,7 +258,7 @@ MEASURE_BY_GROUP: dict[str, Callable[[Trial], None]] = {
     "failover": measure_failover,
     "degraded": measure_degraded,
     "drain": measure_drain,
-    "maintenance": measure_maintenance,
+    "planned": measure_maintenance,
     "queries": measure_queries,
     "history": measure_history,
     "year": measure_year,
