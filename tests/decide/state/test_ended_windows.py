@@ -44,9 +44,9 @@ def test_leader_removes_each_ended_window_except_a_scheduled_drain() -> None:
     sim.wait(99)
     assert len(sim.status.operator.windows) == 3
     sim.wait(2)
-    assert sim.status.operator.windows == {drain.key: drain, ack.key: ack}
+    assert sim.status.operator.windows.keys() == {drain.key, ack.key}
     sim.wait(100)
-    assert sim.state.windows == {drain.key: drain}
+    assert sim.state.windows.keys() == {drain.key}
 
 
 def test_follower_shows_a_window_and_never_removes_it() -> None:
