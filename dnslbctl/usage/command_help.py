@@ -119,7 +119,7 @@ COMMAND_HELP: dict[str, tuple[str, ...]] = {
         ),
         "report",
         "report --by server --since 30d",
-        "report --label customer=acme --since 2027-01-01 --until 2027-02-01 --csv",
+        "report --label customer=acme --since 2027-01-01 --csv",
     ),
     "availability": (
         (

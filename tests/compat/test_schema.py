@@ -38,6 +38,7 @@ EXEMPT_STRUCT_PREFIXES = (
     # A summary in another format is rebuilt.
     "dnslb.journal.health_timeline.HealthChange",
     "dnslb.journal.summary.FileSummary",
+    "dnslb.journal.condition_collector.NameChange",
     # These read a part of a format that another type describes.
     "dnslb.election.state_codec._Format",
     "dnslb.election.state_codec._OwnedPart",
