@@ -24,7 +24,9 @@ class Feed:
         self._history = HistoryFetcher()
         self._updated_s: float | None = None
         self._offline = ""
-        self._attempt_count = 0
+        self._is_first_attempt = True
+        self._tried_paths: set[str] = set()
+        """The daemon that sent the last event, and those that were tried since."""
 
     def view(self, offline: str = "") -> View:
         """Return the current state. Its model changes when `follow` is resumed."""
@@ -40,22 +42,25 @@ class Feed:
             try:
                 yield from self._follow_daemon(self._next_client())
             except Failed as error:
-                if self._attempt_count == 1 and not isinstance(error, Unreached):
+                if self._is_first_attempt and not isinstance(error, Unreached):
                     raise
                 if not self._offline:
                     _log(f"{error}\nthe page shows STALE until the daemon responds")
                 if str(error) != self._offline:
                     self._offline = str(error)
                     yield self.view(self._offline)
+            self._is_first_attempt = False
+            self._session = self._session.new_session()
             time.sleep(RECONNECT_DELAY_S)
 
     def _next_client(self) -> Client:
         """Locate the daemon again. Members take turns, because a hung one accepts connections."""
-        self._attempt_count += 1
-        if self._attempt_count > 1:
-            self._session = self._session.new_session()
         clients = self._session.console_clients()
-        return clients[(self._attempt_count - 1) % len(clients)]
+        if all(client.path in self._tried_paths for client in clients):
+            self._tried_paths.clear()
+        client = next(client for client in clients if client.path not in self._tried_paths)
+        self._tried_paths.add(client.path)
+        return client
 
     def _follow_daemon(self, client: Client) -> Iterator[View]:
         due_mono = 0.0
@@ -65,6 +70,7 @@ class Feed:
             except (LookupError, TypeError, ValueError, AttributeError) as error:
                 raise Broken(client.path, "sent a malformed event") from error
             self._updated_s = time.time()
+            self._tried_paths = {client.path}
             if self._offline:
                 self._offline = ""
                 _log(f"connected to the daemon at {client.path}")

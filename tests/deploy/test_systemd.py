@@ -20,7 +20,7 @@ UNITS = ("dnslb.service", "dnslb-agent.service")
 ALL_UNITS = (*UNITS, "dnslb-web.service")
 DROP_INS = sorted(path.name for path in (DIRECTORY / "dnslb.service.d").iterdir())
 SYSTEMD_TARGETS = ("sysinit", "basic", "shutdown", "network-online", "time-sync", "multi-user")
-GET_PAGE_COMMAND = """python3.15 -c 'from urllib.request import urlopen
+GET_PAGE_COMMAND = """/opt/dnslb/bin/python3 -c 'from urllib.request import urlopen
 print(urlopen("http://127.0.0.1:8081/").read())'"""
 # Its own /healthz serves as the healthy endpoint.
 SETUP_SCRIPT = """

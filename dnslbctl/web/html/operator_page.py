@@ -69,7 +69,8 @@ def _stale_detail(offline: str) -> str:
     """Explain a lost daemon; or else, for when the script shows the banner, a lost page."""
     if not offline:
         return "This page is not being updated; is dnslbctl web running and reachable?"
-    return " ".join(f"{offline[0].upper()}{offline[1:]}".split())
+    reason = offline.partition("\n")[0].removesuffix(":")  # The log has the other lines.
+    return f"{reason[0].upper()}{reason[1:]}"
 
 
 def _describe_instance(status: messages.Status) -> str:
