@@ -1,11 +1,13 @@
 """Raises alerts for the TLS certificates of endpoints and of checks that expire soon."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from datetime import UTC, datetime
 
 from dnslb.advice.check_failures import client_cert_expiry_warning
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import join_limited
+from dnslb.daemon.alerters.expired_everywhere import passing_with_expired, without_current_peer
+from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_by
 from dnslb.model.votes.health import Report
@@ -14,17 +16,32 @@ from dnslb.sources.prober.checks.web.request_target import server_name
 
 EXPIRY_KIND = Kind.CERTIFICATE_EXPIRES
 ALERTS_MAX = 20
+_RENEW_STEP = (
+    "renew the certificate, reload the server, and check why automatic renewal did not run"
+)
 _NEXT_STEP = (
-    "renew the certificate, reload the server, and check why automatic renewal did not run; if the "
-    "server's own certificate is valid for longer, replace its intermediate or root certificate"
+    f"{_RENEW_STEP}; if the server's own certificate is valid for longer, replace its intermediate "
+    "or root certificate"
 )
 
 
 class CertificateExpiryAlerter:
-    """Keeps one alert per certificate expiry date, since many endpoints may share a certificate."""
+    """Keeps one alert per certificate expiry date, since many endpoints may share a certificate.
 
-    def __init__(self, alerts: Alerts) -> None:
+    ``names_with_clients`` returns the names of a check whose clients see the server's certificate,
+    and not that of a proxy.
+    """
+
+    def __init__(
+        self,
+        alerts: Alerts,
+        names_with_clients: Callable[[Monitor], Iterable[LoadBalancer]] = lambda _: (),
+    ) -> None:
         self._alerts = alerts
+        self._names_with_clients = names_with_clients
+        # The checks of the names that have no working server with a current certificate.
+        self._critical_by_agent: dict[str, frozenset[Monitor]] = {}
+        self._expired_count = 0
         self._expiries_by_agent: dict[str, Mapping[Monitor, float]] = {}
         self._expiry_dates: frozenset[str] = frozenset()
         self._own_expiries_by_path: Mapping[str, float] = {}
@@ -56,11 +73,24 @@ class CertificateExpiryAlerter:
         if report.cert_expiries and report.agent in agents:
             monitors = report.monitors.monitors
             by_agent[report.agent] = {monitors[i]: ts for i, ts in report.cert_expiries.items()}
-        if by_agent != self._expiries_by_agent:
-            self._expiries_by_agent = by_agent
-            self._update_alerts()
+        critical = {name: self._critical_by_agent.get(name, frozenset()) for name in by_agent}
+        if report.agent in critical:
+            critical[report.agent] = self._find_critical(report)
+        now_wall = report.arrived_wall
+        expired_count = sum(ts <= now_wall for times in by_agent.values() for ts in times.values())
+        state = by_agent, critical, expired_count
+        if state != (self._expiries_by_agent, self._critical_by_agent, self._expired_count):
+            self._expiries_by_agent, self._critical_by_agent, self._expired_count = state
+            self._update_alerts(now_wall)
 
-    def _update_alerts(self) -> None:
+    def _find_critical(self, report: Report) -> frozenset[Monitor]:
+        expired = passing_with_expired(report)
+        lbs = {lb.name: lb for monitor in expired for lb in self._names_with_clients(monitor)}
+        return frozenset(
+            m for lb in lbs.values() for m in without_current_peer(lb, expired, report)
+        )
+
+    def _update_alerts(self, now_wall: float) -> None:
         expiries: dict[Monitor, float] = {}
         for agent_expiries in self._expiries_by_agent.values():
             for monitor, ts in agent_expiries.items():
@@ -69,12 +99,21 @@ class CertificateExpiryAlerter:
         for monitor in sorted(expiries, key=lambda m: (expiries[m], _label(m), m.host)):
             day = datetime.fromtimestamp(expiries[monitor], UTC).date().isoformat()
             by_day.setdefault(day, []).append(monitor)
-        days = list(by_day)[:ALERTS_MAX]
+        critical = frozenset().union(*self._critical_by_agent.values())
+        days = sorted(by_day, key=lambda day: critical.isdisjoint(by_day[day]))[:ALERTS_MAX]
         for day in self._expiry_dates.difference(days):
             self._alerts.clear(EXPIRY_KIND, day)
         self._expiry_dates = frozenset(days)
         for day in days:
-            message = f"the certificate chain of {_describe_owners(by_day[day])} expires on {day}"
+            if unreplaced := [monitor for monitor in by_day[day] if monitor in critical]:
+                message = (
+                    f"the certificate of {_describe_owners(unreplaced)} expired on {day}, and no "
+                    "working server of the name has a current one"
+                )
+                self._alerts.put("critical", EXPIRY_KIND, day, message, _RENEW_STEP)
+                continue
+            verb = "expired" if expiries[by_day[day][-1]] <= now_wall else "expires"
+            message = f"the certificate chain of {_describe_owners(by_day[day])} {verb} on {day}"
             self._alerts.put("warning", EXPIRY_KIND, day, message, _NEXT_STEP)
 
 

@@ -170,6 +170,10 @@ class Reason(NamedTuple):
         return sanitize_message(text + self.detail)
 
 
+EXPIRED_NOTICE = Reason("untrusted", _REASON_TEXTS["certificate-expired"])
+"""Accompanies an unverified pass with a certificate that covers the name, but has expired."""
+
+
 def _clip(text: str, length_max: int) -> str:
     """Shorten a text and make it printable. Unlike `sanitize_message`, keep a leading space."""
     return to_printable(truncate(text, length_max)) if length_max else ""

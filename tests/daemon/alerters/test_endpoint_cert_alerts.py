@@ -2,10 +2,13 @@
 
 from dataclasses import replace
 
+import pytest
+
 from dnslb.daemon.alerters.endpoint_cert_alerts import CertificateExpiryAlerter
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.votes.health import UP, Report
+from dnslb.model.votes.health import DOWN, UP, Report
 
 MONITORS = MonitorList(tuple(Monitor("https", f"192.0.2.{i}", 443) for i in range(1, 6)))
 DAY_S = 86_400.0
@@ -16,9 +19,11 @@ class FakeAlerts:
 
     def __init__(self) -> None:
         self.messages_by_subject: dict[str | None, str] = {}
+        self.severity = ""
 
     def put(self, severity: str, kind: str, subject: str, sentence: str, next_step: str) -> None:
         self.messages_by_subject[subject] = sentence
+        self.severity = severity
 
     def clear(self, kind: str, subject: str | None = None) -> None:
         del self.messages_by_subject[subject]
@@ -79,3 +84,28 @@ def test_websites_on_one_address_are_named_with_their_own_dates_earliest_first()
         f"the certificate chain of b.example {at} expires on 1970-01-03",
         f"the certificate chain of c.example {at}, a.example {at} expires on 1970-01-13",
     ]
+
+
+@pytest.mark.parametrize(
+    ("expiries", "votes", "now_wall", "severity"),
+    [
+        ({0: DAY_S, 1: DAY_S}, [UP, UP], DAY_S + 1, "critical"),
+        ({0: DAY_S}, [UP, DOWN], DAY_S + 1, "critical"),
+        ({0: DAY_S}, [UP, UP], DAY_S + 1, "warning"),
+        ({0: DAY_S}, [DOWN, UP], DAY_S + 1, "warning"),
+        ({0: DAY_S, 1: DAY_S}, [UP, UP], 40 * DAY_S, "warning"),
+    ],
+)
+def test_expiry_pages_only_if_recent_and_no_working_server_has_a_current_certificate(
+    expiries: dict[int, float], votes: list[int], now_wall: float, severity: str
+) -> None:
+    checks = [Monitor("tcp", f"192.0.2.{i}", 993, service="imaps") for i in (1, 2)]
+    lb = LoadBalancer("mail.example.org", tuple(EndpointSpec(m, m.host) for m in checks))
+    alerts = FakeAlerts()
+    certificates = CertificateExpiryAlerter(alerts, lambda _: [lb])
+    report = Report("a", MonitorList.of([lb]), bytes(votes), 0.0, 0.0, cert_expiries=expiries)
+    certificates.add_report(report, ["a"])
+    assert alerts.severity == "warning"
+    certificates.add_report(replace(report, arrived_wall=now_wall), ["a"])
+    assert alerts.severity == severity
+    assert "expired on 1970-01-02" in alerts.messages_by_subject["1970-01-02"]

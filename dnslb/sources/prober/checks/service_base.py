@@ -20,7 +20,8 @@ from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.service_protocols import TLS_SERVICES
 from dnslb.model.sanitize_text import sanitize_message
-from dnslb.net.clock import mono_s
+from dnslb.net.certificate_validity import Validity
+from dnslb.net.clock import mono_s, wall_s
 from dnslb.sources.prober.checks import proxy_header
 from dnslb.sources.prober.checks.spoken_protocols import (
     ReplyHistory,
@@ -45,6 +46,15 @@ close the connection, so that they cannot make it time out.
 """
 
 _QUOTE_LENGTH_MAX = 120
+_MAIL_RELAY_PORT = 25
+"""The port on which mail servers deliver to each other, usually whatever the certificate."""
+
+
+class TlsPass(CheckResult):
+    """A successful `CheckResult` that also carries the dates of the server's certificate."""
+
+    certificate: Validity
+    has_expired: bool
 
 
 class Reply(NamedTuple):
@@ -99,6 +109,20 @@ def quote_error(text: bytes) -> str:
 def tolerated_error(error: str) -> CheckResult:
     """Return the result for an error that does not show that the server cannot serve."""
     return CheckResult(True, Reason("service-error", error))
+
+
+def _with_certificate(result: CheckResult, session: Session) -> CheckResult:
+    """Add the certificate's dates to a pass, and a notice if it has expired."""
+    certificate = session.certificate
+    if not result.healthy or certificate is None or session.monitor.port == _MAIL_RELAY_PORT:
+        return result
+    has_expired = certificate.expires_wall <= wall_s()
+    if has_expired and not result.reason.is_notice:
+        result = tolerated_error(f'"{Reason("certificate-expired")}"')
+    success = TlsPass(*result)
+    success.certificate = certificate
+    success.has_expired = has_expired
+    return success
 
 
 @dataclass(slots=True)
@@ -265,7 +289,7 @@ async def check(
             is_socket_kept = True
         else:
             await session.close_gracefully(quit_message, deadline)
-        return result
+        return _with_certificate(result, session)
     finally:
         if not is_socket_kept:
             session.sock.close()

@@ -3,14 +3,16 @@
 import socket
 import ssl
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import cache
 
 import trio
 
+from dnslb.net.certificate_validity import Validity
 from dnslb.net.tls import describe_handshake_error, tls_cause
 from dnslb.net.trust import Trust, new_client_context
 from dnslb.sources.prober.checks.buffered_connection import CLOSE_TIMEOUT_S, CLOSED, Connection
+from dnslb.sources.prober.checks.web.verified_chain import period_of
 from dnslb.sources.prober.result import CheckFailed, failed
 
 
@@ -50,6 +52,8 @@ class UpgradableConnection(Connection):
     def __init__(self, sock: socket.socket) -> None:
         super().__init__(sock)
         self._tls: trio.SSLStream[_Transport] | None = None
+        self.certificate: Validity | None = None
+        """The dates of the server's own certificate, once a handshake has shown them."""
 
     @property
     def is_encrypted(self) -> bool:
@@ -62,6 +66,9 @@ class UpgradableConnection(Connection):
         with _translate_errors():
             await tls.do_handshake()
         self._tls = tls
+        if der := tls.getpeercert(binary_form=True):
+            with suppress(ValueError):  # Nothing has verified that the dates are real ones.
+                self.certificate = period_of(der)
 
     async def send(self, data: bytes) -> None:
         if self._tls is None:

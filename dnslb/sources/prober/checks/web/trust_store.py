@@ -1,7 +1,7 @@
 """The TLS contexts of checks, with their CAs and client certificates."""
 
 import ssl
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -12,6 +12,7 @@ import trio
 from dnslb.errors import ConfigError
 from dnslb.model.checks.http_options import AGENT_CERTIFICATE, ClientCertificate
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
+from dnslb.net.certificate_validity import Validity
 from dnslb.net.clock import wall_s
 from dnslb.net.tls import ReloadingContext, TlsFiles, client_context, offer_curls_ciphers
 from dnslb.net.trust import trusts_any_ca
@@ -195,6 +196,10 @@ class TrustStore:
         periods = verified_periods(stream)
         if periods and stream.server_hostname in (None, server_name(monitor)):
             self.valid_until[monitor] = min(period.expires_wall for period in periods)
+        self.record_periods(monitor, periods)
+
+    def record_periods(self, monitor: Monitor, periods: Iterable[Validity]) -> None:
+        """Record whether any of a server's certificates expires soon, verified or not."""
         if expiries := [period.expires_wall for period in periods if _expires_soon(*period)]:
             self.expiries[monitor] = min(expiries)
         else:

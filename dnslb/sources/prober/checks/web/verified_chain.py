@@ -13,9 +13,10 @@ def verified_periods(tls_stream: Any) -> list[Validity]:
     Any other certificate that the server sends, such as an expired cross-signed one, is left out.
     """
     # trio does not forward this method.
-    return [_period_of(der) for der in tls_stream._ssl_object.get_verified_chain()]
+    return [period_of(der) for der in tls_stream._ssl_object.get_verified_chain()]
 
 
 @lru_cache(maxsize=256)
-def _period_of(der: bytes) -> Validity:
+def period_of(der: bytes) -> Validity:
+    """Return the period of one certificate. Raises ValueError."""
     return Validity.of_chain(ssl.DER_cert_to_PEM_cert(der).encode())

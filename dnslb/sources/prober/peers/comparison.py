@@ -1,0 +1,115 @@
+"""Fails a check that shows a `Sign` while another server of the name passes without it. No I/O.
+
+The comparison uses the results of the regular checks, and requests none of its own. While no other
+server does better, the check passes, so a sign never takes a name's last server.
+
+- The other server's pass must have begun after the sign first appeared. Otherwise a change on all
+  servers, such as the expiry of a shared certificate, would fail the one that is checked first.
+- A sign in a check's first result has no known start. Any pass counts against it, including another
+  server's first one that arrives later, so that a restart of dnslb publishes no failed server.
+- An IPv4 address is compared only with IPv4 addresses, because its clients may have no IPv6.
+
+Silence and empty DNS responses have a stricter rule; see `checks.spoken_protocols`.
+"""
+
+from collections.abc import Collection, Hashable, Iterator
+from dataclasses import dataclass
+
+from dnslb.model.balancers.auto_checks import url_on_any_server
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.grouping import group_pairs
+from dnslb.model.votes.health import UP
+from dnslb.sources.prober.peers.signs import Observation, Sign, observe
+from dnslb.sources.prober.result import CheckResult
+from dnslb.sources.prober.scheduling.probe import NEVER, Probe
+
+
+@dataclass(slots=True)
+class _History:
+    """What the passes of one check have shown about one sign."""
+
+    shown_since: float = NEVER
+    """When the sign appeared; `NEVER` while it does not count."""
+    absent_at: float | None = None
+    """When the latest pass began, if it was without the sign."""
+
+
+class PeerComparison:
+    """Compares each passing check with the same check on the other servers of its name."""
+
+    def __init__(self) -> None:
+        self._monitors = MonitorList()
+        self._probes: Collection[Probe] = ()
+        self._histories: dict[Probe, dict[Sign, _History]] = {}
+        # Built on demand, because most installations never show a sign.
+        self._groups: dict[Hashable, list[Probe]] | None = None
+        self._has_initial_signs = False
+
+    def set_probes(self, monitors: MonitorList, probes: Collection[Probe]) -> None:
+        self._monitors = monitors
+        self._probes = probes
+        self._histories = {p: h for p, h in self._histories.items() if p.state != "removed"}
+        self._groups = None
+
+    def judge(self, probe: Probe, result: CheckResult, now: float) -> CheckResult:
+        """Record a result, and return it or the failure that it amounts to."""
+        if not result.healthy:
+            return result
+        for history in self._histories.get(probe, {}).values():
+            history.absent_at = None
+        verdict = result
+        for observation in observe(probe.monitor, result):
+            sign = observation.sign
+            history = self._record(probe, observation, now)
+            if history.shown_since != NEVER and self._has_better_peer(probe, sign):
+                verdict = CheckResult(False, sign.value)
+        return verdict
+
+    def outdone_by_first_pass(self, probe: Probe) -> Iterator[tuple[Probe, Reason]]:
+        """Yield the checks that pass with a sign only because ``probe`` had no result until now."""
+        if not self._has_initial_signs or probe not in self._histories:
+            return
+        for peer in self._peers_of(probe):
+            for sign, history in self._histories.get(peer, {}).items():
+                is_initial = history.shown_since == -NEVER and peer.vote.value == UP
+                if is_initial and self._has_better_peer(peer, sign):
+                    yield peer, sign.value
+
+    def _record(self, probe: Probe, observation: Observation, now: float) -> _History:
+        histories = self._histories.setdefault(probe, {})
+        is_first = observation.sign not in histories
+        history = histories.setdefault(observation.sign, _History())
+        if not observation.is_shown:
+            history.shown_since = NEVER
+            history.absent_at = probe.check.started_at
+        elif is_first:
+            history.shown_since = -NEVER
+            self._has_initial_signs = True
+        else:
+            history.shown_since = min(history.shown_since, now)
+        return history
+
+    def _has_better_peer(self, probe: Probe, sign: Sign) -> bool:
+        shown_since = self._histories[probe][sign].shown_since
+        for peer in self._peers_of(probe):
+            history = self._histories.get(peer, {}).get(sign)
+            if history is None or history.absent_at is None or peer.vote.reported_value != UP:
+                continue
+            if history.absent_at >= shown_since and (probe.is_ipv6 or not peer.is_ipv6):
+                return True
+        return False
+
+    def _peers_of(self, probe: Probe) -> Iterator[Probe]:
+        if self._groups is None:
+            self._groups = group_pairs((key, p) for p in self._probes for key in self._keys_of(p))
+        for key in self._keys_of(probe):
+            yield from (p for p in self._groups[key] if p.monitor.host != probe.monitor.host)
+
+    def _keys_of(self, probe: Probe) -> list[Hashable]:
+        """Return a key for each name of a check, which the same check on other servers shares."""
+        monitor = probe.monitor
+        if monitor.kind == "website":
+            return [url_on_any_server(monitor)]
+        names = self._monitors.names_of(probe.index) if monitor.service else ()
+        return [(name, monitor.service) for name in names]
