@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
-from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.check_failure_reason import SELF_SIGNED_NOTICE, Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.sources.prober.result import CheckResult
@@ -20,6 +20,8 @@ REOPENED_MESSAGE = "reopened since the last page"
 REDIRECT_MESSAGE = "redirects to https"
 UNTRUSTED = "untrusted "
 """Precedes an https response whose certificate covers the name, but is rejected."""
+SELF_SIGNED = f"{UNTRUSTED}self-signed "
+"""The same, if no CA has issued it."""
 OTHER_NAME = "other name "
 """Precedes an https response whose certificate is for another name."""
 type ResponsesByHost = Mapping[str, tuple[str, str]]
@@ -47,8 +49,10 @@ def _notice_of_pass(monitor: Monitor, responses: tuple[str, str]) -> Reason | No
     code = response.rpartition(" ")[2]
     status = int(code) if code.isdigit() else 200
     reason = Reason("other", status=status)
-    if _meets_certificate(monitor, responses, UNTRUSTED):
-        reason = Reason("untrusted", "the certificate was rejected: it is self-signed", status)
+    if _meets_certificate(monitor, responses, SELF_SIGNED):
+        reason = SELF_SIGNED_NOTICE._replace(status=status)
+    elif _meets_certificate(monitor, responses, UNTRUSTED):
+        reason = Reason("untrusted", "the certificate was rejected: its CA is unknown", status)
     elif monitor.protocol == "https" and response.startswith(OTHER_NAME):
         reason = Reason("untrusted-name", status=status)
     reason = with_notice(monitor, CheckResult(True, reason)).reason
@@ -67,9 +71,11 @@ def check_result_message(monitor: Monitor, responses: tuple[str, str]) -> str:
         and monitor.unverified != "any"
     ):
         return "certificate: it is for another host name"
-    if _meets_certificate(monitor, responses, UNTRUSTED) and not monitor.unverified:
+    if _meets_certificate(monitor, responses, SELF_SIGNED) and not monitor.unverified:
         return "certificate: it is self-signed and not trusted"
-    response = response.removeprefix(UNTRUSTED).removeprefix(OTHER_NAME)
+    if _meets_certificate(monitor, responses, UNTRUSTED) and not monitor.unverified:
+        return "certificate: its CA is unknown"
+    response = response.removeprefix(SELF_SIGNED).removeprefix(UNTRUSTED).removeprefix(OTHER_NAME)
     if response == REDIRECT_MESSAGE:
         return ""
     if response == CLOSED_MESSAGE:

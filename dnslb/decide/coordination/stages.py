@@ -26,9 +26,9 @@ class Stages:
         self.actions: list[Action] = []
         """The actions of the current pass. The list is shared, so it must never be replaced."""
         self.discovery = DiscoveryTracker()
-        self.check_detector = CheckDetector()
         self.agents = AgentTracker()
         self.zones = zones = ZoneRegistry()
+        self.check_detector = CheckDetector(zones.may_be_proxied)
         self.contested = ContestedNames(zones)
         self.store = store = StoreClient()
         self.gate = StartupGate()

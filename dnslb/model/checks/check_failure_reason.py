@@ -170,6 +170,9 @@ class Reason(NamedTuple):
         return sanitize_message(text + self.detail)
 
 
+SELF_SIGNED_REASON = Reason("certificate", "it is self-signed and not trusted")
+SELF_SIGNED_NOTICE = Reason("untrusted", _REASON_TEXTS["certificate"] + SELF_SIGNED_REASON.detail)
+"""Accompanies an unverified pass with a self-signed certificate that covers the name."""
 EXPIRED_NOTICE = Reason("untrusted", _REASON_TEXTS["certificate-expired"])
 """Accompanies an unverified pass with a certificate that covers the name, but has expired."""
 

@@ -18,7 +18,7 @@ from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 A, B, C, D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 A6, B6, C6 = "2001:db8::1", "2001:db8::2", "2001:db8::3"
 WORKING, REFUSED = ("200", "200"), (REFUSED_MESSAGE, REFUSED_MESSAGE)
-SELF_SIGNED = "certificate: self-signed certificate"
+UNKNOWN_CA = "certificate: its CA is unknown"
 DEFAULT_PAGE = "it shows the first page of a new web server"
 WELCOME_PAGE = ("200", DEFAULT_PAGE)
 """Over https, the check cannot tell a web server's default page from a website."""
@@ -80,8 +80,8 @@ def test_failed_server_is_withdrawn_without_approval_and_returns(make) -> None:
         (("404", REFUSED_MESSAGE), WELCOME_PAGE),
         (("403", REFUSED_MESSAGE), WELCOME_PAGE),
         (("400", REFUSED_MESSAGE), WELCOME_PAGE),
-        ((SELF_SIGNED, "200"), WELCOME_PAGE),
-        ((SELF_SIGNED, REFUSED_MESSAGE), WELCOME_PAGE),
+        ((UNKNOWN_CA, "200"), WELCOME_PAGE),
+        ((UNKNOWN_CA, REFUSED_MESSAGE), WELCOME_PAGE),
         (("502", "200"), WELCOME_PAGE),
         ((REFUSED_MESSAGE, "200"), ("404", "404")),
     ],

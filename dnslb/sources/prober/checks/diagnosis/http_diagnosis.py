@@ -21,7 +21,7 @@ from dnslb.model.balancers.auto_checks import (
     is_website_check,
 )
 from dnslb.model.balancers.default_host import without_default_host
-from dnslb.model.checks.check_failure_reason import CACHE_NOTE, Reason
+from dnslb.model.checks.check_failure_reason import CACHE_NOTE, SELF_SIGNED_REASON, Reason
 from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import DEFAULT_PATH, Monitor, to_address
 from dnslb.model.sanitize_text import safe_excerpt
@@ -32,7 +32,6 @@ from dnslb.sources.prober.checks.web.check_services import Pace, unpaced
 from dnslb.sources.prober.checks.web.codec import CLOSED, NOT_HTTP_RESULT
 from dnslb.sources.prober.checks.web.connection_errors import (
     CERT_IP_MISMATCH_REASON,
-    SELF_SIGNED_REASON,
 )
 from dnslb.sources.prober.checks.web.request_target import first_target
 from dnslb.sources.prober.checks.web.trust_store import TrustStore

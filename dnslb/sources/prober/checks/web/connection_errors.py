@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import trio
 
-from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.check_failure_reason import SELF_SIGNED_REASON, Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.net.clock import PLAUSIBLE_WALL_MIN, wall_s
 from dnslb.net.error_causes import causes_of
@@ -34,7 +34,6 @@ _RESULTS_BY_TLS_ALERT: Mapping[str | None, CheckResult] = {
 }
 # OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID, from x509_vfy.h.
 _VERIFY_CODE_NOT_YET_VALID = 9
-SELF_SIGNED_REASON = Reason("certificate", "it is self-signed and not trusted")
 CERT_IP_MISMATCH_REASON = Reason("certificate", "it is not valid for the server's IP address")
 _REASONS_BY_VERIFY_CODE = {
     10: Reason("certificate-expired"),

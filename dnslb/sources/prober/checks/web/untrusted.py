@@ -4,7 +4,12 @@ import ssl
 from collections.abc import Mapping
 from typing import Any
 
-from dnslb.model.checks.check_failure_reason import EXPIRED_NOTICE, Reason
+from dnslb.model.checks.check_failure_reason import (
+    EXPIRED_NOTICE,
+    SELF_SIGNED_NOTICE,
+    SELF_SIGNED_REASON,
+    Reason,
+)
 from dnslb.net.certificate_validity import Validity
 from dnslb.net.clock import wall_s
 from dnslb.sources.prober.checks.web.certificate_names import covers_name
@@ -28,6 +33,8 @@ class CertificateRejected(CheckFailed):
             self.notice = Reason("untrusted-name")
         elif self.period.expires_wall <= wall_s():
             self.notice = EXPIRED_NOTICE
+        elif result.reason == SELF_SIGNED_REASON:
+            self.notice = SELF_SIGNED_NOTICE
         else:
             self.notice = Reason("untrusted", result.message)
 
