@@ -462,17 +462,20 @@ class IncidentLog:
         """Take the names in maintenance out of an incident, and keep those that are down out."""
         if group.incident.severity == "critical":
             group.relapses.released_names.update(self._results.planned_outages)
-        keys = [
-            key
-            for key in group.members
-            if key.kind in _ENDED_BY_MAINTENANCE and key not in self._problems
-            if self._results.is_in_maintenance(key.name)
-        ]
+        keys = [key for key in group.members if self._is_ended_by_maintenance(key)]
         for key in keys:
             del self._group_by_key.pop(key).members[key]
             self._timers.forget(key)
         if keys and not group.decisive_keys and not group.incident.ended_wall:
             group.update(is_closed_by_maintenance=True)
+
+    def _is_ended_by_maintenance(self, key: AlertKey) -> bool:
+        if key in self._problems:
+            return False
+        if key.kind == Kind.FAILOVER_BLOCKED:
+            # It fires briefly after a restart. A name that is down has nothing to fail over to.
+            return key.name in self._results.planned_outages
+        return key.kind in _ENDED_BY_MAINTENANCE and self._results.is_in_maintenance(key.name)
 
     def _release_relapses(self, group: AlertGroup, now: Now) -> None:
         """Take the names that have failed again by themselves out of a page, so that they page."""
