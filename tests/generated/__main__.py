@@ -5,6 +5,7 @@ python -m tests.generated -v 17          # one seed, with its steps, DNS changes
 python -m tests.generated -v 'Scenario(...)'
 python -m tests.generated --real 1-3     # real processes and BIND, in a network namespace
 python -m tests.generated --machines 1-9 # deploys and other work on machines
+python -m tests.generated --windows 1-9  # maintenance and scheduled drains
 """
 
 import argparse
@@ -30,19 +31,27 @@ from tests.generated.oracle import Violation
 from tests.generated.past_bugs import REGRESSION_SCENARIOS
 from tests.generated.scenario import Name, Scenario, Step, parse_scenario
 from tests.generated.shrink import shrink_scenario
+from tests.generated.windows.generator import generate_calendar
+from tests.generated.windows.past_bugs import REGRESSION_CALENDARS
+from tests.generated.windows.plans import Calendar
 
+GENERATOR_AND_PAST_BUGS_BY_KIND = {
+    "faults": (generate_scenario, REGRESSION_SCENARIOS),
+    "machines": (generate_fleet, REGRESSION_FLEETS),
+    "windows": (generate_calendar, REGRESSION_CALENDARS),
+}
 CPU_S_MAX = 120
 """The limit for one simulated instant. A loop that never waits would stop that time for ever."""
 
 
-def scenarios(text: str, *, has_machines: bool = False) -> Iterator[Scenario | Fleet]:
-    if text.lstrip().startswith(("Scenario", "Fleet")):
-        yield parse_scenario(text, (Scenario, Fleet, Name, Step))
+def scenarios(text: str, kind: str = "faults") -> Iterator[Scenario | Fleet]:
+    if text.lstrip().startswith(("Scenario", "Fleet", "Calendar")):
+        yield parse_scenario(text, (Scenario, Fleet, Calendar, Name, Step))
         return
+    generate, past_bugs = GENERATOR_AND_PAST_BUGS_BY_KIND[kind]
     if text == "past-bugs":
-        yield from (REGRESSION_FLEETS if has_machines else REGRESSION_SCENARIOS).values()
+        yield from past_bugs.values()
         return
-    generate = generate_fleet if has_machines else generate_scenario
     for seed_range in text.split(","):
         first_seed, _, last_seed = seed_range.partition("-")
         yield from map(generate, range(int(first_seed), int(last_seed or first_seed) + 1))
@@ -90,7 +99,12 @@ def main() -> int:
         "--shrink", type=int, default=3, metavar="N", help="shorten the first N failures"
     )
     kinds = parser.add_mutually_exclusive_group()
-    kinds.add_argument("--machines", action="store_true", help="run scenarios with machines")
+    for kind in ("machines", "windows"):
+        help_text = f"run scenarios with {kind}"
+        kinds.add_argument(
+            f"--{kind}", dest="kind", action="store_const", const=kind, help=help_text
+        )
+    parser.set_defaults(kind="faults")
     kinds.add_argument("--real", action="store_true", help="use real processes and real time")
     options = parser.parse_args()
     restart_in_fixed_environment()
@@ -101,8 +115,8 @@ def main() -> int:
     gc.freeze()
     gc.set_threshold(50_000, 10, 50)
     count = failures = 0
-    past_bugs = REGRESSION_SCENARIOS | REGRESSION_FLEETS
-    selected = scenarios(options.scenarios, has_machines=options.machines)
+    _, past_bugs = GENERATOR_AND_PAST_BUGS_BY_KIND[options.kind]
+    selected = scenarios(options.scenarios, options.kind)
     for count, scenario in enumerate(selected, 1):  # noqa: B007 - used below
         if (
             violation := find_violation(

@@ -104,6 +104,8 @@ class Step(CompactRepr):
     """How a command names its endpoints: by address (""), lb, url, port, site or site-lb."""
     period: float = 0
     """The seconds between two strikes of a recurring disturbance, or of an overload's TTL."""
+    delay: float = 0
+    """The seconds until a window starts."""
 
 
 @dataclass(frozen=True, repr=False)

@@ -115,6 +115,24 @@ def test_past_bugs_with_machines_stay_fixed():
     assert_scenarios_pass("--machines", "past-bugs", "--shrink=0")
 
 
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize(
+    "seed_range", selected_seeds(default=(), slow=(1, 2, 7, 8, 9), long=range(10, 70))
+)
+def test_window_hides_only_its_own_downtime_and_a_drain_starts_or_pages(seed_range: str):
+    assert_scenarios_pass("--windows", seed_range, "--shrink=1")
+
+
+@pytest.mark.slow
+def test_past_bugs_with_windows_stay_fixed():
+    assert_scenarios_pass("--windows", "past-bugs", "--shrink=0")
+
+
+@pytest.mark.long
+def test_oracle_detects_broken_rules_for_windows():
+    assert_scenarios_pass(module="tests.generated.windows.window_mutations")
+
+
 @pytest.mark.long
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("seed_range", split_seed_range(range(1, 16)))
@@ -238,6 +256,11 @@ def test_every_exemption_cites_a_row_of_the_table_of_obstacles():
         "machines/generator",
         "machines/oracle",
         "machines/steps",
+        "windows/generator",
+        "windows/oracle",
+        "windows/pager",
+        "windows/plans",
+        "windows/steps",
         *ORACLE_MODULES,
     ],
 )

@@ -7,6 +7,7 @@ until the thread ends or waits, and then waits in its place. A run therefore sta
 import io
 import math
 import threading
+import time
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack, redirect_stderr, redirect_stdout
 from functools import partial
@@ -134,13 +135,15 @@ async def run_dnslbctl(network: InMemoryNetwork, member: str, *arguments: str) -
     """Return the exit code and the output of a command. Only one may run at a time."""
     output = io.TextIOWrapper(io.BytesIO(), "utf-8")
     exit_codes: list[int] = []
-    time = SimpleNamespace(
-        monotonic=trio.lowlevel.current_clock().current_time, sleep=partial(_wait_for, trio.sleep)
+    simulated_time = SimpleNamespace(
+        monotonic=trio.lowlevel.current_clock().current_time,
+        sleep=partial(_wait_for, trio.sleep),
+        time=time.time,  # The simulation has replaced it.
     )
     with ExitStack() as stack, redirect_stdout(output), redirect_stderr(output):
         async with trio.open_nursery() as nursery:
             replacements = {
-                **{f"dnslbctl.{module}.time": time for module in _MODULES_WITH_TIME},
+                **{f"dnslbctl.{module}.time": simulated_time for module in _MODULES_WITH_TIME},
                 "dnslbctl.client.socket": mock.Mock(socket=partial(_BlockingSocket, network)),
                 "sys.stdin": io.StringIO(),
                 "threading.Thread": partial(_SimulatedThread, nursery),

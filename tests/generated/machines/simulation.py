@@ -20,6 +20,8 @@ from tests.generated.network import Service
 from tests.generated.providers import NAME_SERVER_IPS_BY_LABEL
 from tests.generated.scenario import Name, Provider, Scenario, record_type
 from tests.generated.simulation import Log, Simulation, run_scenario
+from tests.generated.windows.plans import Calendar
+from tests.generated.windows.steps import WindowOperator
 
 HOST_TTL_S = 5
 
@@ -48,7 +50,8 @@ class FleetSimulation(Simulation):
 
     async def play(self, log: Log) -> None:
         self._zone.on_change = partial(self._on_zone_change, log)
-        await Operator(self, log).run()
+        operator = WindowOperator if isinstance(self.world.fleet, Calendar) else Operator
+        await operator(self, log).run()
 
     async def dnslbctl(self, member: str, *arguments: str) -> tuple[int, str]:
         return await run_dnslbctl(self.network, member, *arguments)

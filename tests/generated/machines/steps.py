@@ -63,6 +63,10 @@ class Operator:
                 await getattr(self, step.action)(step)
                 await trio.sleep(step.wait or 0)
 
+    @property
+    def _running_members(self) -> list[str]:
+        return self._simulation.members
+
     def _machine(self, step: Step) -> Machine | None:
         return next((m for m in self._world.machines if m.number == step.server), None)
 
@@ -260,7 +264,7 @@ class Operator:
 
     async def _find_leader(self) -> str:
         for _ in range(ELECTION_TIMEOUT_S):
-            for member in self._simulation.members:
+            for member in self._running_members:
                 _, status = await self._simulation.request(member, "status")
                 if status["role"] == "leader":
                     if self._fleet.election == "lease":  # A standby forwards no commands.
