@@ -10,6 +10,15 @@ from tests.scorecard.world import Change
 LIGHT_LOAD = 0.2
 
 
+class Window(NamedTuple):
+    """The maintenance of a name or the drain of a server, which the operator has scheduled."""
+
+    start: float
+    end: float
+    label: str = ""
+    server: int = 0
+
+
 class Event(NamedTuple):
     changes: list[Change]
     cause_count: int = 1
@@ -26,10 +35,19 @@ class Event(NamedTuple):
     """healthy or broken, if the operator deploys one. Its changes depend on the commands' times."""
     clear_waits: bool = True
     """Whether the deploy's ``clear`` has ``--wait``, as in the manual."""
+    windows: tuple[Window, ...] = ()
 
     @property
     def duration_s(self) -> float:
-        return max([self.load_s, self.calm_s, *(change.at for change in self.changes)])
+        times = [*(change.at for change in self.changes), *(w.end for w in self.windows)]
+        return max([self.load_s, self.calm_s, *times])
+
+    @property
+    def drains(self) -> list[Window]:
+        return [window for window in self.windows if window.server]
+
+    def is_in_maintenance(self, label: str, at: float) -> bool:
+        return any(w.label == label and w.start <= at < w.end for w in self.windows)
 
 
 CALM = Event([], cause_count=0, calm_s=120)
@@ -124,6 +142,29 @@ def unpaired_events(server_count: int) -> dict[str, Event]:
         "broken-deploy": Event([], release="broken"),
         "no-wait-deploy": Event([], cause_count=0, release="healthy", clear_waits=False),
         "broken-no-wait-deploy": Event([], release="broken", clear_waits=False),
+        **_events_with_windows(every),
+    }
+
+
+def _events_with_windows(every: Sequence[int]) -> dict[str, Event]:
+    def downtime(for_s: float) -> list[Change]:
+        return _fail(every, "error", at=5, for_s=for_s, part="s1")
+
+    long_window = (Window(0, 170, label="s1"),)
+    other_outage = _fail(every, "error", at=45, for_s=110, part="s2")
+    drain = (Window(30, 200, server=1),)
+    return {
+        "maintenance": Event(downtime(150), cause_count=0, windows=long_window),
+        "maintenance-overrun": Event(downtime(235), windows=(Window(0, 110, label="s1"),)),
+        "maintenance-and-outage": Event(downtime(150) + other_outage, windows=long_window),
+        "maintenance-and-crash": Event(
+            downtime(40) + _fail([1], "refused", at=20), windows=long_window
+        ),
+        # The job for which the drain is meant restarts the application after the TTL.
+        "scheduled-drain": Event(_fail([1], "error", at=160, for_s=25), 0, windows=drain),
+        "unsafe-scheduled-drain": Event(
+            _fail(every[1:], "refused", for_s=110), cause_count=2, windows=drain
+        ),
     }
 
 

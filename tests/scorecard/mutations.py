@@ -6,6 +6,7 @@ from unittest import mock
 
 from dnslb.decide.selection.desired import ADDRESS_RULES, keep_ipv4
 from tests.generated.isolation import restart_in_fixed_environment
+from tests.generated.windows import broken_rules
 from tests.scorecard.__main__ import main
 
 
@@ -31,6 +32,19 @@ MUTATIONS = {
         "dnslb.decide.selection.desired.ADDRESS_RULES",
         [(rule, conditions) for rule, conditions in ADDRESS_RULES if rule is not keep_ipv4],
         "two/dual/1/ipv4-of-all",
+    ),
+    "maintenance-of-one-name": Mutation(
+        broken_rules.MAINTENANCE_OF,
+        broken_rules.maintenance_of_any_name,
+        "two/ipv4/3/maintenance-and-outage",
+    ),
+    "end-of-maintenance": Mutation(
+        broken_rules.MAINTENANCE_OF,
+        broken_rules.endless_maintenance(),
+        "two/dual/3/maintenance-overrun",
+    ),
+    "refused-drain-pages": Mutation(
+        broken_rules.SCHEDULE_ALERTS, lambda *_: [], "two/ipv4/3/unsafe-scheduled-drain"
     ),
 }
 

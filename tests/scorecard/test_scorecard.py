@@ -96,7 +96,7 @@ def test_scorecard_fails_without_a_rule(rule):
     result = run_python("-m", "tests.scorecard.mutations", rule)
     assert "0 better and 1 worse" in result.stdout, result.stdout + result.stderr
     assert result.returncode == 1
-    assert "0.0 s  event  web1" in result.stdout
+    assert " s  event  web" in result.stdout
 
 
 def test_processes_are_forked_without_other_threads_and_a_lost_result_is_an_error():
@@ -222,6 +222,10 @@ def test_new_fault_or_clearly_higher_share_is_worse(faults, percent, is_worse, c
         ("two/ipv4/1/crash/after-reload", "needs two names"),
         ("two/ipv4/3/crash/raft/add-name/leader-last/after-reload", "excludes after-reload"),
         ("cname/ipv4/3/deploy/url", "no named server to drain"),
+        ("two/ipv4/1/maintenance", "needs two names"),
+        ("two/ipv4/3/maintenance/drained", "excludes a background"),
+        ("cname/ipv4/3/scheduled-drain/url", "no named server to drain"),
+        ("two/ipv4/3/scheduled-drain/min-published", "may rightly refuse"),
         ("two/ipv4/3/deploy/restart", "no fixed duration"),
         ("two/ipv4/3/deploy/min-published", "may rightly stop a deploy"),
         ("two/ipv4/3/deploy/server-down", "a deploy's only background"),
