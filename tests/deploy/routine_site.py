@@ -24,7 +24,7 @@ WWW = f"www.{ZONE}"
 WWW_IPS = ("10.0.0.81", "10.0.0.82", "10.0.0.83")
 IPS_BY_DRILL_NAME = {
     f"drill{number}.{ZONE}": (f"10.0.0.{100 + number}", f"10.0.0.{200 + number}")
-    for number in range(10)
+    for number in range(11)
 }
 """Each drill has its own name, because a repeated outage would continue the previous incident."""
 NEW_KEY = replace(DNSLB_TSIG_KEY, name="second-key", secret=b"the secret that replaces the first")
