@@ -9,39 +9,36 @@ server does better, the check passes, so a sign never takes a name's last server
   server's first one that arrives later, so that a restart of dnslb publishes no failed server.
 - An IPv4 address is compared only with IPv4 addresses, because its clients may have no IPv6.
 
+`history` says when a sign that may be one server's design counts at all.
+
 Silence and empty DNS responses have a stricter rule; see `checks.spoken_protocols`.
 """
 
 from collections.abc import Collection, Hashable, Iterator
-from dataclasses import dataclass
 
 from dnslb.model.balancers.auto_checks import url_on_any_server
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.grouping import group_pairs
 from dnslb.model.votes.health import UP
+from dnslb.sources.prober.peers.history import SignHistory
 from dnslb.sources.prober.peers.signs import Observation, Sign, observe
 from dnslb.sources.prober.result import CheckResult
 from dnslb.sources.prober.scheduling.probe import NEVER, Probe
-
-
-@dataclass(slots=True)
-class _History:
-    """What the passes of one check have shown about one sign."""
-
-    shown_since: float = NEVER
-    """When the sign appeared; `NEVER` while it does not count."""
-    absent_at: float | None = None
-    """When the latest pass began, if it was without the sign."""
+from dnslb.sources.prober.scheduling.websites import WebsiteValues, website_key
 
 
 class PeerComparison:
-    """Compares each passing check with the same check on the other servers of its name."""
+    """Compares each passing check with the same check on the other servers of its name.
 
-    def __init__(self) -> None:
+    ``stored`` keeps across a restart which checks have failed by a sign that `Sign.needs_change`.
+    """
+
+    def __init__(self, stored: WebsiteValues[bool]) -> None:
+        self._stored = stored
         self._monitors = MonitorList()
         self._probes: Collection[Probe] = ()
-        self._histories: dict[Probe, dict[Sign, _History]] = {}
+        self._histories: dict[Probe, dict[Sign, SignHistory]] = {}
         # Built on demand, because most installations never show a sign.
         self._groups: dict[Hashable, list[Probe]] | None = None
         self._has_initial_signs = False
@@ -64,6 +61,10 @@ class PeerComparison:
             history = self._record(probe, observation, now)
             if history.shown_since != NEVER and self._has_better_peer(probe, sign):
                 verdict = CheckResult(False, sign.value)
+                history.counted_at = now
+                self._store(probe, history, sign, has_failed=True)
+            elif history.shown_since == NEVER:
+                self._store(probe, history, sign, has_failed=False)
         return verdict
 
     def outdone_by_first_pass(self, probe: Probe) -> Iterator[tuple[Probe, Reason]]:
@@ -76,19 +77,22 @@ class PeerComparison:
                 if is_initial and self._has_better_peer(peer, sign):
                     yield peer, sign.value
 
-    def _record(self, probe: Probe, observation: Observation, now: float) -> _History:
+    def _record(self, probe: Probe, observation: Observation, now: float) -> SignHistory:
+        sign = observation.sign
         histories = self._histories.setdefault(probe, {})
-        is_first = observation.sign not in histories
-        history = histories.setdefault(observation.sign, _History())
-        if not observation.is_shown:
-            history.shown_since = NEVER
-            history.absent_at = probe.check.started_at
-        elif is_first:
-            history.shown_since = -NEVER
-            self._has_initial_signs = True
-        else:
-            history.shown_since = min(history.shown_since, now)
+        if (history := histories.get(sign)) is None:
+            is_stored = sign.needs_change and bool(self._stored.get(_stored_key(probe, sign)))
+            history = histories[sign] = SignHistory(counted_at=now, is_stored=is_stored)
+            if observation.is_shown and (is_stored or not sign.needs_change):
+                history.shown_since = -NEVER
+                self._has_initial_signs = True
+        request = probe.sends_query, probe.follows_redirect
+        history.record(observation, request, probe.check.started_at, now)
         return history
+
+    def _store(self, probe: Probe, history: SignHistory, sign: Sign, *, has_failed: bool) -> None:
+        if sign.needs_change and history.is_stored != has_failed:
+            history.is_stored = self._stored[_stored_key(probe, sign)] = has_failed
 
     def _has_better_peer(self, probe: Probe, sign: Sign) -> bool:
         shown_since = self._histories[probe][sign].shown_since
@@ -113,3 +117,7 @@ class PeerComparison:
             return [url_on_any_server(monitor)]
         names = self._monitors.names_of(probe.index) if monitor.service else ()
         return [(name, monitor.service) for name in names]
+
+
+def _stored_key(probe: Probe, sign: Sign) -> str:
+    return f"{website_key(probe.monitor)} has failed by {sign.name} {probe.monitor.generation}"

@@ -4,21 +4,37 @@ No sign is a failure by itself, because it may be normal for a name: its clients
 certificates, or its website may be static. `comparison` decides that.
 """
 
+import math
 from collections.abc import Iterator
 from enum import Enum
+from http import HTTPStatus
 from typing import NamedTuple
 
 from dnslb.model.checks.check_failure_reason import EXPIRED_NOTICE, Reason
 from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.response_origin import parse_http_date
+from dnslb.net.clock import wall_s
 from dnslb.sources.prober.checks.service_base import TlsPass
 from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.result import CheckResult
+
+_LEARN_ADVICE = "if that is intended, run dnslbctl learn for this name"
 
 
 class Sign(Enum):
     """A sign of failure. Its value is the reason that is reported once it counts as one."""
 
     EXPIRED_CERTIFICATE = Reason("certificate-expired", ", but another server's has not")
+    STATIC_FILE = Reason(
+        "other",
+        "a static file has replaced the application's page, which another server still returns; "
+        + _LEARN_ADVICE,
+    )
+
+    @property
+    def needs_change(self) -> bool:
+        """Whether the sign may be one server's design, and so counts only if it is new there."""
+        return self is Sign.STATIC_FILE
 
 
 class Observation(NamedTuple):
@@ -26,6 +42,8 @@ class Observation(NamedTuple):
 
     sign: Sign
     is_shown: bool
+    age_s: float = math.inf
+    """For how long the server has had what it shows, such as a file."""
 
 
 def observe(monitor: Monitor, result: CheckResult) -> Iterator[Observation]:
@@ -40,3 +58,15 @@ def _observe_website(monitor: Monitor, success: HttpSuccess) -> Iterator[Observa
     # A certificate for another name is not this website's, whatever its dates.
     if monitor.unverified and success.is_https and success.reason.kind != "untrusted-name":
         yield Observation(Sign.EXPIRED_CERTIFICATE, success.reason == EXPIRED_NOTICE)
+    if HTTPStatus.OK <= success.status < HTTPStatus.MULTIPLE_CHOICES:
+        yield from _observe_page(success)
+
+
+def _observe_page(success: HttpSuccess) -> Iterator[Observation]:
+    origin = success.origin_sign
+    if origin == "none":
+        yield Observation(Sign.STATIC_FILE, False)
+    elif origin == "file":
+        modified_wall = parse_http_date(success.response.headers.get("last-modified", ""))
+        if modified_wall is not None:
+            yield Observation(Sign.STATIC_FILE, True, wall_s() - modified_wall)

@@ -1,0 +1,109 @@
+"""A response that replaces the application's fails a server, unless it may be intended."""
+
+import time
+from email.utils import formatdate
+
+import pytest
+
+from dnslb.model.balancers.auto_checks import AutoCheck, expand_check, template_endpoint
+from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UP
+from dnslb.sources.prober.checks.web import http
+from dnslb.sources.prober.checks.web.codec import CheckResponse
+from dnslb.sources.prober.checks.web.request_target import first_target
+from dnslb.sources.prober.peers import history
+from dnslb.sources.prober.result import CheckResult
+from dnslb.sources.prober.scheduling.websites import WebsiteMemory
+from tests.sources.prober.schedule_sim import ScheduleSim
+
+NAME, A, B = "www.example.org", "192.0.2.1", "192.0.2.2"
+DAY_S = 86_400
+
+
+def response(status: int, headers: str, body: str = "") -> CheckResponse:
+    return CheckResponse(status, True, raw_data=f"{headers}\r\n\r\n{body}".encode())
+
+
+def static_file(age_s: int) -> CheckResponse:
+    """Return a file as nginx serves it."""
+    modified = int(time.time()) - age_s
+    date = formatdate(modified, usegmt=True)
+    return response(200, f'Last-Modified: {date}\r\nETag: "{modified:x}-2a"')
+
+
+PAGE = response(200, "Content-Type: text/html")
+OLD_FILE = static_file(30 * DAY_S)
+
+
+class Website:
+    """Two servers with an auto-detected check, which has had these responses for a minute."""
+
+    def __init__(self, first, second, *, status=200, memory=None, generation=0) -> None:
+        self._responses = {A: first, B: second}
+        servers = (template_endpoint(NAME, host, generation=generation) for host in (A, B))
+        pages = tuple(expand_check(server, AutoCheck("http", 80, status))[0] for server in servers)
+        monitors = MonitorList.of([LoadBalancer(NAME, pages)])
+        self.sim = ScheduleSim(monitors, self._respond, memory=memory)
+        self.initial_votes = self.serve(first, second)
+
+    def _respond(self, monitor: Monitor, _now: float) -> tuple[CheckResult, float]:
+        received = self._responses[monitor.host]
+        result = http.evaluate_response(monitor, first_target(monitor), received, ())
+        assert isinstance(result, CheckResult)
+        return result, 0.01
+
+    def serve(self, first, second, seconds: float = 60) -> list[int]:
+        self._responses = {A: first, B: second}
+        self.sim.run_until(self.sim.now + seconds)
+        return list(self.sim.schedule.report.votes)
+
+
+def test_error_page_with_status_200_fails_each_time_until_the_application_returns() -> None:
+    website = Website(PAGE, PAGE)
+    for _ in range(2):
+        assert website.serve(OLD_FILE, PAGE, 21) == [DOWN, UP]
+        assert website.serve(PAGE, PAGE, 11) == [UP, UP]
+
+
+def test_error_page_on_all_servers_fails_only_the_one_that_keeps_it() -> None:
+    website = Website(PAGE, PAGE)
+    website.serve(OLD_FILE, OLD_FILE)
+    assert website.sim.schedule.counts.failed == 0
+    assert website.serve(OLD_FILE, PAGE) == [DOWN, UP]
+
+
+def test_failure_outlasts_a_restart_but_not_learn() -> None:
+    memory = WebsiteMemory({}, {})
+    Website(PAGE, PAGE, memory=memory).serve(OLD_FILE, PAGE)
+    restarted = Website(OLD_FILE, PAGE, memory=memory)
+    assert next(votes for _, votes, is_complete in restarted.sim.reports if is_complete)[0] != UP
+    assert restarted.initial_votes == [DOWN, UP]
+    assert Website(OLD_FILE, PAGE, memory=memory, generation=1).initial_votes == [UP, UP]
+    restarted.serve(PAGE, PAGE)
+    assert Website(OLD_FILE, PAGE, memory=memory).initial_votes == [UP, UP]
+
+
+def test_static_mirror_passes() -> None:
+    assert Website(OLD_FILE, PAGE).initial_votes == [UP, UP]
+
+
+def test_newly_deployed_file_passes() -> None:
+    website = Website(PAGE, PAGE)
+    website.serve(PAGE, PAGE, 3600)
+    assert website.serve(static_file(300), PAGE) == [UP, UP]
+    assert website.serve(OLD_FILE, PAGE) == [UP, UP]
+
+
+@pytest.mark.parametrize("initial", [OLD_FILE, PAGE], ids=["static", "converted"])
+def test_static_website_passes_when_its_maintenance_ends_first(initial, monkeypatch) -> None:
+    monkeypatch.setattr(history, "STATIC_FILE_ALERT_S", 600)
+    website = Website(initial, initial)
+    website.serve(OLD_FILE, OLD_FILE, 660 if initial is PAGE else 60)
+    website.serve(PAGE, PAGE)
+    assert website.serve(OLD_FILE, PAGE) == [UP, UP]
+
+
+def test_stale_copy_passes() -> None:
+    assert Website(PAGE, PAGE).serve(response(200, "X-Cache: STALE"), PAGE) == [UP, UP]
