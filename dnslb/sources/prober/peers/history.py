@@ -1,10 +1,11 @@
 """Decides since when one check's sign of failure counts. No I/O.
 
-A static file may be what a server is meant to return. A sign that `Sign.needs_change` therefore
-counts only if all of these hold. Each condition protects an ordinary installation:
+A static file or a proxy's 404 may be what a server is meant to return. A sign that
+`Sign.needs_change` therefore counts only if all of these hold. Each condition protects an ordinary
+installation:
 
     the same request has passed twice without it      a standby that is a static mirror
-    the file is older than the first of those passes, a website that is converted to files one
+    a file is older than the first of those passes,   a website that is converted to files one
     or older than a day                               server at a time; a page cache in files
     it has not been accepted during the past day      the end of a maintenance page
 

@@ -19,6 +19,9 @@ from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.result import CheckResult
 
 _LEARN_ADVICE = "if that is intended, run dnslbctl learn for this name"
+_TRAEFIK_NOT_FOUND = b"404 page not found"
+"""Traefik's response without a route. Applications in Go may send the same."""
+_STOCK_PAGE_TYPES = ("text/html", "text/plain")
 
 
 class Sign(Enum):
@@ -30,11 +33,16 @@ class Sign(Enum):
         "a static file has replaced the application's page, which another server still returns; "
         + _LEARN_ADVICE,
     )
+    PROXY_ERROR_PAGE = Reason(
+        "other",
+        "the proxy's own 404 has replaced the application's, which another server still returns; "
+        + _LEARN_ADVICE,
+    )
 
     @property
     def needs_change(self) -> bool:
         """Whether the sign may be one server's design, and so counts only if it is new there."""
-        return self is Sign.STATIC_FILE
+        return self in (Sign.STATIC_FILE, Sign.PROXY_ERROR_PAGE)
 
 
 class Observation(NamedTuple):
@@ -60,6 +68,8 @@ def _observe_website(monitor: Monitor, success: HttpSuccess) -> Iterator[Observa
         yield Observation(Sign.EXPIRED_CERTIFICATE, success.reason == EXPIRED_NOTICE)
     if HTTPStatus.OK <= success.status < HTTPStatus.MULTIPLE_CHOICES:
         yield from _observe_page(success)
+    elif success.status == HTTPStatus.NOT_FOUND:
+        yield from _observe_not_found(success)
 
 
 def _observe_page(success: HttpSuccess) -> Iterator[Observation]:
@@ -70,3 +80,16 @@ def _observe_page(success: HttpSuccess) -> Iterator[Observation]:
         modified_wall = parse_http_date(success.response.headers.get("last-modified", ""))
         if modified_wall is not None:
             yield Observation(Sign.STATIC_FILE, True, wall_s() - modified_wall)
+
+
+def _observe_not_found(success: HttpSuccess) -> Iterator[Observation]:
+    """Recognize the proxy by its page; a release may change the application's content type."""
+    response = success.response
+    origin = success.origin_sign
+    if origin == "proxy" or response.body_prefix.strip() == _TRAEFIK_NOT_FOUND:
+        yield Observation(Sign.PROXY_ERROR_PAGE, True)
+    elif origin == "none":
+        # A check does not wait for the body, so a stock page may be yet to arrive.
+        content_type = response.headers.get("content-type", "").lower()
+        if response.body_prefix or not content_type.startswith(_STOCK_PAGE_TYPES):
+            yield Observation(Sign.PROXY_ERROR_PAGE, False)

@@ -107,3 +107,33 @@ def test_static_website_passes_when_its_maintenance_ends_first(initial, monkeypa
 
 def test_stale_copy_passes() -> None:
     assert Website(PAGE, PAGE).serve(response(200, "X-Cache: STALE"), PAGE) == [UP, UP]
+
+
+JSON_404 = response(404, "Content-Type: application/json", '{"detail": "Not Found"}')
+HTML_404 = response(404, "Content-Type: text/html", "<h1>Not Found</h1>")
+TRAEFIK_404 = response(404, "Content-Type: text/plain; charset=utf-8", "404 page not found\n")
+NGINX_404 = response(404, "Content-Type: text/html", "<hr><center>nginx</center>")
+
+
+@pytest.mark.parametrize("stock_page", [TRAEFIK_404, NGINX_404])
+@pytest.mark.parametrize("own_page", [JSON_404, HTML_404])
+def test_proxy_that_has_lost_its_route_fails(own_page, stock_page) -> None:
+    api = Website(own_page, own_page, status=404)
+    assert api.serve(stock_page, own_page, 21) == [DOWN, UP]
+    assert api.serve(own_page, own_page, 11) == [UP, UP]
+
+
+@pytest.mark.parametrize(
+    "phases",
+    [
+        pytest.param([(HTML_404, HTML_404), (JSON_404, HTML_404)], id="new error handler"),
+        pytest.param([(TRAEFIK_404, TRAEFIK_404), (TRAEFIK_404, JSON_404)], id="application in Go"),
+        pytest.param([(JSON_404, JSON_404), (PAGE, JSON_404)], id="new front page"),
+        pytest.param([(NGINX_404, NGINX_404), (PAGE, PAGE), (NGINX_404, PAGE)], id="maintenance"),
+    ],
+)
+def test_rollout_of_another_response_fails_no_server(phases) -> None:
+    api = Website(*phases[0], status=404)
+    for phase in phases[1:]:
+        assert api.serve(*phase) == [UP, UP]
+    assert api.sim.schedule.counts.failed == 0
