@@ -15,6 +15,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.response_origin import parse_http_date
 from dnslb.net.clock import wall_s
 from dnslb.sources.prober.checks.service_base import TlsPass
+from dnslb.sources.prober.checks.services.smtp import BrokenTlsPass
 from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.result import CheckResult
 
@@ -28,6 +29,7 @@ class Sign(Enum):
     """A sign of failure. Its value is the reason that is reported once it counts as one."""
 
     EXPIRED_CERTIFICATE = Reason("certificate-expired", ", but another server's has not")
+    BROKEN_STARTTLS = Reason("other", "STARTTLS is offered and fails, but works on another server")
     STATIC_FILE = Reason(
         "other",
         "a static file has replaced the application's page, which another server still returns; "
@@ -58,6 +60,10 @@ def observe(monitor: Monitor, result: CheckResult) -> Iterator[Observation]:
     """Yield what a passing check shows."""
     if isinstance(result, TlsPass):
         yield Observation(Sign.EXPIRED_CERTIFICATE, result.has_expired)
+        if monitor.service == "smtp":
+            yield Observation(Sign.BROKEN_STARTTLS, False)
+    elif isinstance(result, BrokenTlsPass):
+        yield Observation(Sign.BROKEN_STARTTLS, True)
     elif isinstance(result, HttpSuccess) and monitor.kind == "website":
         yield from _observe_website(monitor, result)
 

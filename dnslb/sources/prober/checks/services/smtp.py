@@ -3,6 +3,9 @@
 A server with a full disk still greets, and refuses only ``MAIL FROM``. The check names no
 recipient, and so sends no mail. After the greeting, only 421, 452 and a failure of required
 STARTTLS fail it, because a server may delay or reject an unknown client on purpose.
+
+On the submission port, the check also tries STARTTLS that is only offered, because mail programs
+insist on it. A failure passes as `BrokenTlsPass`, which `dnslb.sources.prober.peers` compares.
 """
 
 import re
@@ -22,6 +25,13 @@ _TLS_DEMAND_RE = re.compile(rb"TLS|encrypt", re.IGNORECASE)
 _QUIT = b"QUIT\r\n"
 _TARPIT_REPLY = Reply(tolerated_error('"no response in time" after the greeting'), _QUIT)
 UNFINISHED_GREETING_RESULT = failed("the SMTP server did not finish its greeting")
+_SUBMISSION_PORT = 587
+_REPLY_LINES_MAX = 50
+_STARTTLS_OFFER_RE = re.compile(rb"250[- ]STARTTLS\b", re.IGNORECASE)
+
+
+class BrokenTlsPass(CheckResult):
+    """A successful `CheckResult` of a server whose optional STARTTLS has failed."""
 
 
 async def exchange(session: Session) -> Reply:
@@ -42,8 +52,14 @@ async def exchange(session: Session) -> Reply:
 async def _try_sender(session: Session) -> Reply:
     session.set_fallback(_TARPIT_REPLY)
     try:
-        line = await _start_transaction(session)
-        if line.startswith(b"530") and not session.is_encrypted:
+        ehlo_lines = await _say_hello(session)
+        line = await _name_sender(session, ehlo_lines[-1])
+        if _has_optional_tls(session, ehlo_lines, line):
+            if (reply := await _start_optional_tls(session, line)) is not None:
+                return reply
+            if line.startswith(b"530"):
+                line = await _start_transaction(session)
+        elif line.startswith(b"530") and not session.is_encrypted:
             # A submission port usually demands TLS before it looks at its disk (RFC 3207, 4).
             if _TLS_DEMAND_RE.search(line):
                 if (reply := await _start_required_tls(session)) is not None:
@@ -79,6 +95,36 @@ async def _start_required_tls(session: Session) -> Reply | None:
     return None
 
 
+def _has_optional_tls(session: Session, ehlo_lines: list[bytes], line: bytes) -> bool:
+    """Return whether to try STARTTLS although ``line``, the last reply, does not demand it."""
+    if session.monitor.port != _SUBMISSION_PORT or session.is_encrypted or line.startswith(b"4"):
+        return False
+    is_required = line.startswith(b"530") and _TLS_DEMAND_RE.search(line)
+    return not is_required and any(map(_STARTTLS_OFFER_RE.match, ehlo_lines))
+
+
+async def _start_optional_tls(session: Session, last_line: bytes) -> Reply | None:
+    """Switch to TLS and return None, or else return the outcome. Raises for a local error."""
+    if last_line.startswith(b"250"):
+        await _command(session, b"RSET")
+    try:
+        line = await _command(session, b"STARTTLS")
+        if not line.startswith(b"220"):
+            return Reply(PASS_RESULT if _refuses_only_us(line) else _broken_tls(line), _QUIT)
+        session.set_fallback(Reply(_broken_tls(b"no handshake in time")))
+        await session.start_tls(session.server_name)
+    except CheckFailed as failure:
+        if failure.result.healthy is None:
+            raise
+        return Reply(_broken_tls(failure.result.message.encode()))
+    session.set_fallback(_TARPIT_REPLY)
+    return None
+
+
+def _broken_tls(error: bytes) -> BrokenTlsPass:
+    return BrokenTlsPass(*tolerated_error(f"{quote_error(error)} at STARTTLS"))
+
+
 def _refuses_only_us(line: bytes) -> bool:
     """Return whether an error in reply to STARTTLS concerns only this client."""
     # Postfix sends "454 4.7.0" both for an unusable key and for its limit of sessions per client.
@@ -93,19 +139,33 @@ def _tls_failure(error: str) -> CheckResult:
 
 async def _start_transaction(session: Session) -> bytes:
     """Send EHLO and MAIL FROM; return the last line of the first error, or of the last reply."""
+    return await _name_sender(session, (await _say_hello(session))[-1])
+
+
+async def _say_hello(session: Session) -> list[bytes]:
     # An address literal (RFC 5321, 4.1.3) passes the servers' tests of the client's name.
     address = session.sock.getsockname()[0].partition("%")[0]
     literal = f"[IPv6:{address}]" if ":" in address else f"[{address}]"
-    line = await _command(session, f"EHLO {literal}".encode())
-    return await _command(session, b"MAIL FROM:<>") if line.startswith(b"250") else line
+    return await _reply_lines(session, f"EHLO {literal}".encode())
+
+
+async def _name_sender(session: Session, ehlo_line: bytes) -> bytes:
+    return await _command(session, b"MAIL FROM:<>") if ehlo_line.startswith(b"250") else ehlo_line
 
 
 async def _command(session: Session, command: bytes) -> bytes:
     """Send a command, and return the last line of the reply."""
+    return (await _reply_lines(session, command))[-1]
+
+
+async def _reply_lines(session: Session, command: bytes) -> list[bytes]:
+    """Send a command, and return the reply's last lines, up to `_REPLY_LINES_MAX`."""
     await session.send(command + b"\r\n")
-    while (line := await session.read_line())[3:4] == b"-":
-        pass
-    return line
+    lines = [await session.read_line()]
+    while lines[-1][3:4] == b"-":
+        lines.append(await session.read_line())
+        del lines[:-_REPLY_LINES_MAX]
+    return lines
 
 
 def _result_of_reply(line: bytes) -> CheckResult:
