@@ -1,6 +1,6 @@
 """Recognizes certificates that no client accepts, once another server of the name has a valid one.
 
-The agents compare the servers' passing checks themselves (`dnslb.sources.prober.peers`). These two
+The agents compare the servers' passing checks themselves (`checks.md` 6.18). These two
 cases need what only the controller knows, which is whether an address has ever passed, and whether
 clients reach the name through a proxy that may accept any certificate:
 

@@ -120,13 +120,17 @@ class CertificateExpiryAlerter:
 def _label(monitor: Monitor) -> str:
     """Return the website whose certificate a check requests, or its URL if it sends no name."""
     name = server_name(monitor)
-    return monitor.url if name == monitor.host else name
+    return _url_of(monitor) if name == monitor.host else name
+
+
+def _url_of(monitor: Monitor) -> str:
+    return f"{monitor.service}://{monitor.host_port}" if monitor.service else monitor.url
 
 
 def _describe_owners(monitors: Collection[Monitor]) -> str:
     """List the websites with their addresses, and the URLs of the checks that send no name."""
     owners = []
     for label, checks in group_by(monitors, _label).items():
-        hosts = list(dict.fromkeys(check.host for check in checks if label != check.url))
+        hosts = list(dict.fromkeys(check.host for check in checks if label != _url_of(check)))
         owners.append(f"{label} (at {join_limited(hosts, 2)})" if hosts else label)
     return join_limited(owners, 3)

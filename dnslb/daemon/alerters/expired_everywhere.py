@@ -1,7 +1,8 @@
 """Finds the names that have no working server with a current certificate.
 
 An unverified check fails on an expired certificate only while another server has a current one
-(`dnslb.sources.prober.peers`). Without such a server, nothing fails over, so the operator is paged.
+(`dnslb.sources.prober.scheduling.peers`). Without such a server, nothing fails over, so the
+operator is paged.
 """
 
 from collections.abc import Collection, Iterator

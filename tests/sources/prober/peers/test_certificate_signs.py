@@ -10,7 +10,7 @@ from dnslb.sources.prober.checks import service_base
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.one_off_check import OneOffChecker
-from dnslb.sources.prober.peers.signs import Observation, Sign, observe
+from dnslb.sources.prober.scheduling.peers.signs import Observation, Sign, observe
 from tests.sources.prober import endpoints
 from tests.sources.prober.checks.services.scripted_servers import (
     HOST,

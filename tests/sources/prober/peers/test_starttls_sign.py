@@ -9,7 +9,7 @@ import trustme
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.services import smtp
 from dnslb.sources.prober.one_off_check import OneOffChecker
-from dnslb.sources.prober.peers.signs import Sign, observe
+from dnslb.sources.prober.scheduling.peers.signs import Sign, observe
 from tests.sources.prober import endpoints
 from tests.sources.prober.checks.services.scripted_servers import HOST, TIMEOUT_S
 

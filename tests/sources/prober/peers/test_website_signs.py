@@ -13,8 +13,8 @@ from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.prober.checks.web import http
 from dnslb.sources.prober.checks.web.codec import CheckResponse
 from dnslb.sources.prober.checks.web.request_target import first_target
-from dnslb.sources.prober.peers import history
 from dnslb.sources.prober.result import CheckResult
+from dnslb.sources.prober.scheduling.peers import history
 from dnslb.sources.prober.scheduling.websites import WebsiteMemory
 from tests.sources.prober.schedule_sim import ScheduleSim
 

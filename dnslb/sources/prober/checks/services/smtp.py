@@ -5,7 +5,7 @@ recipient, and so sends no mail. After the greeting, only 421, 452 and a failure
 STARTTLS fail it, because a server may delay or reject an unknown client on purpose.
 
 On the submission port, the check also tries STARTTLS that is only offered, because mail programs
-insist on it. A failure passes as `BrokenTlsPass`, which `dnslb.sources.prober.peers` compares.
+insist on it. A failure passes as `BrokenTlsPass`, which `PeerComparison` compares.
 """
 
 import re

@@ -21,9 +21,9 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.grouping import group_pairs
 from dnslb.model.votes.health import UP
-from dnslb.sources.prober.peers.history import SignHistory
-from dnslb.sources.prober.peers.signs import Observation, Sign, observe
 from dnslb.sources.prober.result import CheckResult
+from dnslb.sources.prober.scheduling.peers.history import SignHistory
+from dnslb.sources.prober.scheduling.peers.signs import Observation, Sign, observe
 from dnslb.sources.prober.scheduling.probe import NEVER, Probe
 from dnslb.sources.prober.scheduling.websites import WebsiteValues, website_key
 

@@ -15,7 +15,7 @@ A sign that does not count is *accepted*. So is one that no other server has out
 from dataclasses import dataclass
 
 from dnslb.model.checks.response_origin import STATIC_FILE_ALERT_S
-from dnslb.sources.prober.peers.signs import Observation
+from dnslb.sources.prober.scheduling.peers.signs import Observation
 from dnslb.sources.prober.scheduling.probe import NEVER
 
 _ABSENT_COUNT_MIN = 2
