@@ -2,7 +2,8 @@
 
 A service check cannot tell a hung server from one that expects another protocol, and a DNS check
 cannot tell a lost record from one that never existed. Both fail only if this server, or another
-server of one of its names, has replied before.
+server of one of its names, has replied before. The SMTP check also stores here which servers have
+accepted its sender.
 """
 
 import logging

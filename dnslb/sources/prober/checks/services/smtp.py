@@ -1,8 +1,10 @@
 """The ``smtp`` check, which waits for the greeting (RFC 5321, 4.2) and starts a transaction.
 
 A server with a full disk still greets, and refuses only ``MAIL FROM``. The check names no
-recipient, and so sends no mail. After the greeting, only 421, 452 and a failure of required
-STARTTLS fail it, because a server may delay or reject an unknown client on purpose.
+recipient, and so sends no mail. After the greeting, 421, 452 and a failure of required STARTTLS
+fail it. A server may defer or drop an unknown client on purpose, so other temporary errors and a
+hang-up fail only a server that has accepted this agent's ``MAIL FROM`` before. A known limit for
+one client never fails it.
 
 On the submission port, the check also tries STARTTLS that is only offered, because mail programs
 insist on it. A failure passes as `BrokenTlsPass`, which `PeerComparison` compares.
@@ -10,8 +12,9 @@ insist on it. A failure passes as `BrokenTlsPass`, which `PeerComparison` compar
 
 import re
 
-from dnslb.sources.prober.checks.buffered_connection import unexpected
+from dnslb.sources.prober.checks.buffered_connection import CLOSED, unexpected
 from dnslb.sources.prober.checks.service_base import Reply, Session, quote_error, tolerated_error
+from dnslb.sources.prober.checks.spoken_protocols import ServerKey
 from dnslb.sources.prober.checks.unverified_tls import TlsRefused
 from dnslb.sources.prober.result import PASS_RESULT, CheckFailed, CheckResult, failed
 
@@ -19,7 +22,21 @@ _REPLY_CODE_RE = re.compile(rb"([2-5][0-9]{2})([- ]|$)")
 _UNAVAILABLE_CODES = (b"421", b"450", b"451", b"452", b"521", b"550", b"554")
 _NO_MAIL_CODES = (b"421", b"452")
 _POLICY_REJECTION_RE = re.compile(rb"....[45]\.7\.")
-"""An enhanced status code (RFC 3463, 3.8) that rejects this client, and maybe no other."""
+"""An enhanced status code (RFC 3463, 3.8) for a policy, or in Postfix for a failed filter."""
+_CLIENT_LIMIT_RE = re.compile(
+    rb"""
+    # Postfix's access rules, greylisting and message rate limit.
+    450
+    # Exim's ACLs, whose default text is the same for a rate limit as for a local error.
+    | 451[ ](?!4\.\d)
+    # Postfix's other limits and its demand for a client certificate; the limits of filters.
+    | 4\d\d[ ]4\.7\..*(too[ ]m(any|uch)|\brate|limit|gr[ae]ylist|client[ ]certificate)
+    """,
+    re.IGNORECASE | re.VERBOSE,
+)
+"""A temporary error that may concern only this client."""
+_HOST_LIMIT_RE = re.compile(rb"421 .*\bfrom this IP\b")
+"""Exim's ``smtp_accept_max_per_host``, which has no enhanced status code."""
 _TLS_DEMAND_RE = re.compile(rb"TLS|encrypt", re.IGNORECASE)
 """The text that distinguishes a demand for TLS from one for a login; both have the code 530."""
 _QUIT = b"QUIT\r\n"
@@ -36,7 +53,7 @@ class BrokenTlsPass(CheckResult):
 
 async def exchange(session: Session) -> Reply:
     while code_match := _REPLY_CODE_RE.match(line := await session.read_line()):
-        if code_match[1] in _UNAVAILABLE_CODES and not _POLICY_REJECTION_RE.match(line):
+        if code_match[1] in _UNAVAILABLE_CODES and not _is_policy(line):
             code = code_match[1].decode()
             return Reply(failed(f"the SMTP server sent greeting code {code} instead of 220"))
         if code_match[1] != b"220":
@@ -59,6 +76,8 @@ async def _try_sender(session: Session) -> Reply:
                 return reply
             if line.startswith(b"530"):
                 line = await _start_transaction(session)
+            else:
+                await _say_hello(session)  # Postfix may need its login service only from here on.
         elif line.startswith(b"530") and not session.is_encrypted:
             # A submission port usually demands TLS before it looks at its disk (RFC 3207, 4).
             if _TLS_DEMAND_RE.search(line):
@@ -70,8 +89,10 @@ async def _try_sender(session: Session) -> Reply:
                 await session.start_tls(session.server_name)
                 line = await _start_transaction(session)
     except CheckFailed as failure:
-        return Reply(tolerated_error(f'"{failure.result.message}" after the greeting'))
-    return Reply(_result_of_reply(line), _QUIT)
+        error = f'"{failure.result.message}" after the greeting'
+        is_hang_up = failure.result == CLOSED
+        return Reply(_result_of_refusal(session, error) if is_hang_up else tolerated_error(error))
+    return Reply(_result_of_reply(session, line), _QUIT)
 
 
 async def _start_required_tls(session: Session) -> Reply | None:
@@ -150,7 +171,13 @@ async def _say_hello(session: Session) -> list[bytes]:
 
 
 async def _name_sender(session: Session, ehlo_line: bytes) -> bytes:
-    return await _command(session, b"MAIL FROM:<>") if ehlo_line.startswith(b"250") else ehlo_line
+    """Send MAIL FROM if EHLO has succeeded, and remember a server that accepts it."""
+    if not ehlo_line.startswith(b"250"):
+        return ehlo_line
+    line = await _command(session, b"MAIL FROM:<>")
+    if line.startswith(b"250"):
+        session.context.states.seen_protocols.add(_sender_key(session))
+    return line
 
 
 async def _command(session: Session, command: bytes) -> bytes:
@@ -168,9 +195,32 @@ async def _reply_lines(session: Session, command: bytes) -> list[bytes]:
     return lines
 
 
-def _result_of_reply(line: bytes) -> CheckResult:
-    if not line.startswith(b"4") or _POLICY_REJECTION_RE.match(line):
+def _is_policy(line: bytes) -> bool:
+    """Return whether a 421, a 452 or an error in the greeting may concern only this client."""
+    return bool(_POLICY_REJECTION_RE.match(line) or _HOST_LIMIT_RE.match(line))
+
+
+def _result_of_reply(session: Session, line: bytes) -> CheckResult:
+    """Return the result for the last reply of the transaction."""
+    if not line.startswith(b"4"):
         return PASS_RESULT
-    if line.startswith(_NO_MAIL_CODES):
-        return failed(f"the SMTP server accepts no mail: {quote_error(line)}")
-    return tolerated_error(quote_error(line))
+    if line.startswith(_NO_MAIL_CODES) and not _is_policy(line):
+        return _no_mail(quote_error(line))
+    if _CLIENT_LIMIT_RE.match(line):
+        return PASS_RESULT if _is_policy(line) else tolerated_error(quote_error(line))
+    return _result_of_refusal(session, quote_error(line))
+
+
+def _result_of_refusal(session: Session, error: str) -> CheckResult:
+    """Return a failure, unless the server may always have treated this client so."""
+    has_worked = _sender_key(session) in session.context.states.seen_protocols
+    return _no_mail(error) if has_worked else tolerated_error(error)
+
+
+def _sender_key(session: Session) -> ServerKey:
+    """Return the stored key that shows that this server has accepted MAIL FROM."""
+    return session.monitor.host, session.monitor.port, "smtp-sender"
+
+
+def _no_mail(error: str) -> CheckResult:
+    return failed(f"the SMTP server accepts no mail: {error}")

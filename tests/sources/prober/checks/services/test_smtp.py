@@ -7,6 +7,7 @@ import trio
 
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
+from dnslb.sources.prober.checks.service_base import ServerStates
 from dnslb.sources.prober.checks.services.smtp import UNFINISHED_GREETING_RESULT
 from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
@@ -28,9 +29,11 @@ UNTIL_STARTTLS = (
 )
 
 
-async def check(port: int, greeting_s: float = TIMEOUT_S) -> CheckResult:
+async def check(
+    port: int, greeting_s: float = TIMEOUT_S, states: ServerStates | None = None
+) -> CheckResult:
     monitor = Monitor("tcp", HOST, port, service="smtp", timeout_s=0.01, greeting_s=greeting_s)
-    return await check_once(monitor, CheckContext(TrustStore()))
+    return await check_once(monitor, CheckContext(TrustStore(), server_states=states))
 
 
 async def wait_for_message(port: int, text: str) -> CheckResult:
@@ -65,7 +68,7 @@ async def test_late_last_line_passes_whatever_the_timeout() -> None:
         ((*UNTIL_MAIL, b"421 closing\r\n"), False, "accepts no mail"),
         ((*UNTIL_EHLO, b"421 4.3.0 closing\r\n"), False, "accepts no mail"),
         ((*UNTIL_MAIL, b"421 4.7.0 too many errors\r\n"), True, "success"),
-        ((*UNTIL_MAIL, b"452 4.7.1 slow down\r\n"), True, "success"),
+        ((*UNTIL_MAIL, b"452 4.7.1 slow down\r\n"), True, "despite"),
         ((*UNTIL_MAIL, b"550 no bounces here\r\n"), True, "success"),
         ((*UNTIL_EHLO, b"502 unknown command\r\n"), True, "success"),
         ((*UNTIL_MAIL, b"530 log in\r\n", b"STARTTLS\r\n", b"502 no\r\n"), True, "success"),
@@ -88,6 +91,54 @@ async def test_only_errors_that_affect_every_client_fail_after_the_greeting(
     assert result.healthy is is_healthy
     assert text in result.message
     assert server.received_bytes == b"".join(messages[::2]) + b"QUIT\r\n"
+
+
+@pytest.mark.parametrize(
+    ("reply", "is_failure"),
+    [
+        (b"451 4.7.1 Service unavailable - try again later\r\n", True),
+        (b"451 4.3.5 Server configuration problem\r\n", True),
+        (b"421 4.7.0 mail.example.org Server closing connection\r\n", True),
+        (b"", True),
+        (b"450 4.7.1 Error: too much mail from 192.0.2.1\r\n", False),
+        (b"450 4.2.0 <>: Sender address rejected: Greylisted\r\n", False),
+        (b"451 4.7.1 Ratelimit exceeded\r\n", False),
+        (b"451 Temporary local problem - please try later\r\n", False),
+        (b"421 4.7.0 mail.example.org Error: too many errors\r\n", False),
+        (b"421 4.7.1 mail.example.org Error: No client certificate presented\r\n", False),
+        (b"550 5.7.1 Access denied\r\n", False),
+    ],
+)
+async def test_deferral_or_hang_up_fails_only_a_server_that_has_accepted_the_sender(
+    reply: bytes, is_failure: bool
+) -> None:
+    replies = iter((reply, b"250 2.1.0 Ok\r\n", reply))
+
+    async def serve(stream: trio.abc.Stream) -> None:
+        for response in UNTIL_MAIL[1::2]:
+            await stream.send_all(response)
+            await stream.receive_some()
+        await stream.send_all(next(replies))
+        await stream.aclose()
+
+    states = ServerStates()
+    async with endpoints.run_endpoint(serve) as port:
+        assert (await check(port, states=states)).healthy
+        assert await check(port, states=states) == PASS_RESULT
+        result = await check(port, states=states)
+    assert result.healthy is not is_failure
+    assert ("accepts no mail" in result.message) is is_failure
+
+
+@pytest.mark.parametrize(
+    ("scope", "is_healthy"), [(b" from this IP address", True), (b"", False)], ids=["host", "all"]
+)
+async def test_exims_connection_limit_passes_only_if_it_is_for_one_host(
+    scope: bytes, is_healthy: bool
+) -> None:
+    greeting = b"421 Too many concurrent SMTP connections%b; please try again later.\r\n" % scope
+    async with endpoints.run_endpoint(ScriptedServer(b"", greeting)) as port:
+        assert (await check(port)).healthy is is_healthy
 
 
 async def test_tarpit_after_the_greeting_passes_with_a_notice() -> None:
