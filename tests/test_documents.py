@@ -100,8 +100,8 @@ def test_http_urls_in_examples_send_a_host_name() -> None:
     tables = [lb if isinstance(lb, dict) else {"endpoints": lb} for lb in lbs]
     http_tables = [table for table in tables if re.search("https?://", str(table.get("endpoints")))]
     assert len(http_tables) > 10
-    # The check of a CNAME target sends the name by itself, and so does a URL like this one.
-    named_url = re.compile(r"https?://([\d.]+|\{\w+\})/")
+    # The check of a CNAME target sends the name by itself, and so does a URL with a path.
+    named_url = re.compile(r"https?://[\w.:{}-]+/")
     unnamed = [
         t for t in http_tables if re.search("https?://", named_url.sub("", str(t["endpoints"])))
     ]

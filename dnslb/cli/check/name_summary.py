@@ -133,7 +133,10 @@ def _describe_options(monitor: Monitor, host: str) -> str:
     notes = list(_criteria(monitor))
     if monitor.protocol in HTTP_PROTOCOLS:
         header = "the name" if monitor.host_header == host else monitor.host_header
-        notes.insert(0, f"Host: {header}" if header else "no host name")
+        note = f"Host: {header}" if header else "no host name"
+        if monitor.other_host:
+            note = "also with the name as Host, on servers that pass with it"
+        notes.insert(0, note)
     return f" ({', '.join(notes)})" if notes else ""
 
 

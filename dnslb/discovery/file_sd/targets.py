@@ -2,9 +2,9 @@
 
     [{"targets": ["10.1.0.2:8081", "http://10.1.0.3:8081/ready"], "labels": {"priority": "1"}}]
 
-A target without a protocol gets a TCP check. The labels ``address``, ``priority`` and ``site`` act
-like the endpoint keys of the same name. In a source of names, ``name`` and ``namespace`` say what a
-group declares. Other labels are ignored.
+A target without a protocol gets a TCP check, and on port 80 or 443 also a website check. The labels
+``address``, ``priority`` and ``site`` act like the endpoint keys of the same name. In a source of
+names, ``name`` and ``namespace`` say what a group declares. Other labels are ignored.
 
 The files of a pattern are one source: the limits apply to all of them together, and an error in one
 makes the source unusable, so that its endpoints are not taken for removed.
@@ -23,7 +23,7 @@ from dnslb.model.balancers.endpoint_input_parsing import normalize_url
 from dnslb.model.balancers.host_names import split_host_name
 from dnslb.model.balancers.loadbalancer import ADDRESSES_MAX, ANY_ADDRESS
 from dnslb.model.balancers.merge_discovered_endpoints import ListedTarget, Target
-from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.monitor import HTTP_PORTS, Monitor
 from dnslb.model.typo_hints import lookalike_hint
 from dnslb.net.system.file_io_timeouts import FILE_S_MAX, BackgroundCall
 from dnslb.net.system.file_patterns import expand_pattern
@@ -203,5 +203,7 @@ def _parse_target(text: str) -> ListedTarget:
     host = "" if monitor.host == ANY_ADDRESS else monitor.host
     if not (host or name):
         raise InvalidValue(f"{ANY_ADDRESS} is not a valid target address")
-    target = Target(host, monitor.port, monitor.protocol, monitor.path, name.removesuffix("."))
+    is_bare_web_port = "://" not in text and monitor.port in HTTP_PORTS.values()
+    protocol = None if is_bare_web_port else monitor.protocol
+    target = Target(host, monitor.port, protocol, monitor.path, name.removesuffix("."))
     return ListedTarget(name, target)

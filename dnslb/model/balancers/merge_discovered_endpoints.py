@@ -4,12 +4,23 @@ Only the lease holder runs discovery. It stores the results, so that all cluster
 the same endpoints. No I/O.
 """
 
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from functools import partial
 from typing import NamedTuple
 
-from dnslb.model.balancers.default_host import is_website_url, without_default_host
+from dnslb.model.balancers.auto_checks import (
+    FULL_RATE_NAMES_MAX,
+    HTTP_NOT_FOUND,
+    OK_RANGES,
+    PAGE_S,
+    page_interval_s,
+)
+from dnslb.model.balancers.default_host import (
+    is_website_url,
+    may_send_each_name,
+    without_default_host,
+)
 from dnslb.model.balancers.loadbalancer import (
     ANY_ADDRESS,
     EndpointSource,
@@ -24,6 +35,8 @@ from dnslb.model.checks.monitor import HTTP_PORTS, HTTP_PROTOCOLS, Protocol
 from dnslb.model.cname import CNAME
 from dnslb.model.names import plain_name
 
+_PROTOCOL_BY_WEB_PORT = {port: protocol for protocol, port in HTTP_PORTS.items()}
+
 
 class Target(NamedTuple):
     """One discovered address to check. Empty fields take their values from the configuration."""
@@ -31,6 +44,7 @@ class Target(NamedTuple):
     host: str
     port: int = 0
     protocol: Protocol | None = None
+    """None if the source names none. A target on a web port then also gets a website check."""
     path: str = ""
     """The path of an HTTP check."""
     name: str = ""
@@ -61,7 +75,7 @@ class ListedTarget(NamedTuple):
 
 type DiscoveredTargets = Mapping[str, tuple[Target, ...]]
 """The latest discovered targets, by discovery source (`EndpointSource.place`)."""
-type EndpointCache = dict[tuple[str, int], dict[Target, EndpointSpec | None]]
+type EndpointCache = dict[tuple[str, int], dict[Target, tuple[EndpointSpec, ...]]]
 """The endpoints last built from a source's targets, by load balancer name and source index.
 
 When one of a thousand targets changes, the others keep their endpoints, which saves time and
@@ -77,12 +91,22 @@ def discovery_sources(lbs: Iterable[LoadBalancer]) -> frozenset[str]:
 def with_discovered_endpoints(
     lbs: tuple[LoadBalancer, ...], targets: DiscoveredTargets, cache: EndpointCache | None = None
 ) -> tuple[LoadBalancer, ...]:
-    """Return the load balancers with their discovered endpoints and fallback addresses added."""
+    """Return the load balancers with their discovered endpoints and fallback addresses added.
+
+    Those that would exceed the limit on endpoints get none, which leaves their records unchanged.
+    """
     if not any(lb.places for lb in lbs):
         return lbs
     lbs = tuple(_with_fallback(lb, targets) if lb.policy.fallback_names else lb for lb in lbs)
     cache = {} if cache is None else cache
-    return tuple(_add_discovered(lb, targets, cache) if lb.sources else lb for lb in lbs)
+    uses = {(source.place, plain_name(lb.name)) for lb in lbs for source in lb.sources}
+    name_counts = Counter(place for place, _ in uses)
+    return tuple(
+        _add_discovered(lb, targets, name_counts, cache)
+        if lb.sources
+        else lb
+        for lb in lbs
+    )
 
 
 def _with_fallback(lb: LoadBalancer, targets: DiscoveredTargets) -> LoadBalancer:
@@ -93,12 +117,12 @@ def _with_fallback(lb: LoadBalancer, targets: DiscoveredTargets) -> LoadBalancer
 
 
 def _add_discovered(
-    lb: LoadBalancer, targets: DiscoveredTargets, cache: EndpointCache
+    lb: LoadBalancer, targets: DiscoveredTargets, name_counts: Counter[str], cache: EndpointCache
 ) -> LoadBalancer:
     """Return ``lb`` with its discovered endpoints added; configured ones win over duplicates.
 
     Never raises: limits are enforced when a source is read, and any excess addresses are dropped
-    here.
+    here. ``name_counts`` has the number of names that use each source.
     """
     endpoints = dict.fromkeys(lb.endpoints)
     first_by_address: dict[str, EndpointSpec] = {}
@@ -110,15 +134,15 @@ def _add_discovered(
     missing_sources: list[EndpointSource] = []
     limit = address_limit(lb.places)
     for index, source in enumerate(lb.sources):
-        by_target = _build_endpoints(lb, index, targets.get(source.place, ()), cache)
+        listed = targets.get(source.place, ())
+        by_target = _build_endpoints(lb, index, listed, name_counts[source.place], cache)
         if not any(by_target.values()):
             missing_sources.append(source)
-        for target, endpoint in by_target.items():
-            if node := target.cordoned_node:
-                cordoned_node_by_ip[target.dns_value] = node
-            if endpoint and target.name and (host := address_of(target.name, CNAME)):
+        cordoned_node_by_ip |= {t.dns_value: t.cordoned_node for t in by_target if t.cordoned_node}
+        for target, endpoint in ((t, e) for t, built in by_target.items() for e in built):
+            if target.name and (host := address_of(target.name, CNAME)):
                 host_names[host, endpoint.address] = None
-            if endpoint is None or (endpoint.monitor, endpoint.address) in check_keys:
+            if (endpoint.monitor, endpoint.address) in check_keys:
                 continue
             if endpoint.address not in first_by_address and len(first_by_address) >= limit:
                 continue
@@ -141,26 +165,70 @@ def _add_discovered(
 
 
 def _build_endpoints(
-    lb: LoadBalancer, source_index: int, targets: Iterable[Target], cache: EndpointCache
-) -> dict[Target, EndpointSpec | None]:
-    """Return the endpoint for each target of one source, and update ``cache``."""
+    lb: LoadBalancer,
+    source_index: int,
+    targets: Iterable[Target],
+    name_count: int,
+    cache: EndpointCache,
+) -> dict[Target, tuple[EndpointSpec, ...]]:
+    """Return the endpoints for each target of one source, and update ``cache``."""
     source = lb.sources[source_index]
-    build = partial(_to_cname_endpoint, lb.name) if lb.policy.is_cname else _to_endpoint
+
+    def build(target: Target) -> tuple[EndpointSpec, ...]:
+        if lb.policy.is_cname:
+            return _to_cname_endpoints(lb.name, source, target)
+        endpoint = _to_endpoint(source, target, name_count)
+        return endpoint, *_website_checks(lb, source, target, endpoint, name_count)
+
     old_endpoints = cache.get((lb.name, source_index), {})
-    endpoints = {target: old_endpoints.get(target) or build(source, target) for target in targets}
+    endpoints = {target: old_endpoints.get(target) or build(target) for target in targets}
     cache[lb.name, source_index] = endpoints
     return endpoints
 
 
-def _to_cname_endpoint(name: str, source: EndpointSource, target: Target) -> EndpointSpec | None:
+def _to_cname_endpoints(
+    name: str, source: EndpointSource, target: Target
+) -> tuple[EndpointSpec, ...]:
     """Return the endpoint for a discovered host name, which the agents resolve by themselves."""
     host = address_of(target.name, CNAME)
     if host is None or host == f"{plain_name(name)}.":
-        return None
-    return cname_endpoint(name, _to_endpoint(source, target._replace(host=host, name="")), host)
+        return ()
+    endpoint = _to_endpoint(source, target._replace(host=host, name=""), name_count=1)
+    return (cname_endpoint(name, endpoint, host),)
 
 
-def _to_endpoint(source: EndpointSource, target: Target) -> EndpointSpec:
+def _website_checks(
+    lb: LoadBalancer, source: EndpointSource, target: Target, port_check: EndpointSpec, count: int
+) -> tuple[EndpointSpec, ...]:
+    """Return the check of the front page for a web port without a protocol, of ``count`` names.
+
+    The port may serve something else, so it counts only on a server that has passed it, and the
+    port check stays. Any certificate passes, and no credentials are sent.
+    """
+    monitor = port_check.monitor
+    protocol = _PROTOCOL_BY_WEB_PORT.get(target.port)
+    host = source.patterns[0].monitor.other_host
+    is_plain_tcp = monitor.scheme == "tcp" and not monitor.has_script
+    if not (protocol and host and is_plain_tcp and target.protocol is None):
+        return ()
+    if target.host in (server.monitor.host for server in lb.auto_checks.servers):
+        return ()
+    interval_s = PAGE_S if count <= FULL_RATE_NAMES_MAX else page_interval_s(count)
+    website = monitor.replace_unchecked(
+        protocol=protocol,
+        path="/",
+        kind="website",
+        host_header=host,
+        other_host=host,
+        expect=(*OK_RANGES, HTTP_NOT_FOUND, HTTP_NOT_FOUND),
+        interval_s=max(interval_s, monitor.interval_s),
+        timeout_s=max(PAGE_S, monitor.timeout_s),
+        unverified="any" if protocol == "https" else "",
+    )
+    return (replace(port_check, monitor=website),)
+
+
+def _to_endpoint(source: EndpointSource, target: Target, name_count: int) -> EndpointSpec:
     is_http = target.protocol in HTTP_PROTOCOLS
     base = next(
         template
@@ -174,7 +242,10 @@ def _to_endpoint(source: EndpointSource, target: Target) -> EndpointSpec:
     protocol = target.protocol or monitor.protocol
     port = target.port or monitor.port
     path = target.path or monitor.path
-    monitor = replace(monitor, protocol=protocol, host=target.host, port=port, path=path)
+    name = monitor.host_header if monitor.has_default_host else monitor.other_host
+    monitor = replace(
+        monitor, protocol=protocol, host=target.host, port=port, path=path, other_host=""
+    )
     if target.name or not is_website_url(monitor):
         monitor = without_default_host(monitor)
     if monitor.host_header is None and target.name and protocol in HTTP_PROTOCOLS:
@@ -182,6 +253,10 @@ def _to_endpoint(source: EndpointSource, target: Target) -> EndpointSpec:
         monitor = replace(
             monitor, host_header=target.name if omits_port else f"{target.name}:{port}"
         )
+    is_go_check = not (path or target.name) and source.place.startswith("/")
+    lacks_name = protocol in HTTP_PROTOCOLS and name not in ("", monitor.host_header)
+    if lacks_name and not is_go_check and may_send_each_name(port, name_count):
+        monitor = monitor.replace_unchecked(other_host=name)
     address = target.address or (target.host if base.address == ANY_ADDRESS else base.address)
     priority = target.priority or base.priority
     site = target.site or base.site

@@ -197,6 +197,8 @@ class MonitorList:
             settings += (monitor.unverified, monitor.usual_statuses)
             if monitor.bypasses_caches is False:
                 settings += ("plain",)
+            if monitor.other_host:
+                settings += (monitor.other_host,)
             has_settings = any(settings) or monitor.usual_statuses is not None
             return f"{wire_id}-{digest_of(settings, 4).hex()}" if has_settings else wire_id
 

@@ -82,6 +82,7 @@ class WireCheck(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=T
     hold: bool | None = None
     host_header: str | None = None
     has_default_host: bool = False
+    other_host: str = ""
     expect: tuple[int, ...] = (200, 299)
     has_own_expect: bool = False
     unverified: Unverified = ""
@@ -115,6 +116,7 @@ class WireCheck(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=T
             hold=None if monitor.hold == monitor.persistent_by_default else monitor.hold,
             host_header=monitor.host_header,
             has_default_host=monitor.has_default_host,
+            other_host=monitor.other_host,
             expect=monitor.expect,
             has_own_expect=monitor.has_own_expect,
             unverified=monitor.unverified,
@@ -146,6 +148,7 @@ class WireCheck(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=T
             hold=self.hold,
             host_header=self.host_header,
             has_default_host=self.has_default_host,
+            other_host=self.other_host,
             expect=self.expect,
             has_own_expect=self.has_own_expect,
             unverified=self.unverified,

@@ -46,13 +46,14 @@ def run_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> RunCheck:
 @pytest.mark.parametrize(
     ("cert_name", "extra_toml", "advice"),
     [
-        ("www.example.org", "", SET_HOST_HEADER_ADVICE),
+        ("www.example.org", "", None),
+        ("www.example.org", 'host-header = ""', SET_HOST_HEADER_ADVICE),
         ("other.example.org", "", ""),
         ("www.example.org", 'host-header = "a.example.org"', ""),
     ],
 )
 async def test_host_header_is_advised_only_if_the_certificate_is_for_the_published_name(
-    tmp_path: Path, cert_name: str, extra_toml: str, advice: str
+    tmp_path: Path, cert_name: str, extra_toml: str, advice: str | None
 ) -> None:
     authority = trustme.CA()
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")
@@ -63,8 +64,9 @@ async def test_host_header_is_advised_only_if_the_certificate_is_for_the_publish
         url = f"https://127.0.0.1:{port}/health"
         table_toml = f'endpoints = ["{url}"]\nca = "{tmp_path}/ca.pem"\n{extra_toml}'
         config = ConfigLoader(tmp_path).load(f'[lb."www.example.org"]\n{table_toml}')
-        (failure,) = (await endpoints.check_endpoints_once(config.loadbalancers)).failures
-    assert failure.sentence.partition("; ")[2] == advice
+        failures = (await endpoints.check_endpoints_once(config.loadbalancers)).failures
+    advices = [failure.sentence.partition("; ")[2] for failure in failures]
+    assert advices == ([] if advice is None else [advice])
 
 
 def test_server_name_is_advised_for_a_tls_check(run_check: RunCheck) -> None:

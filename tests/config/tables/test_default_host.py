@@ -2,6 +2,9 @@
 
 import pytest
 
+from dnslb.config.tables import loadbalancers
+from dnslb.decide.changes.config_digests import load_balancer_digests
+from dnslb.discovery.file_sd.targets import parse_targets
 from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discovered_endpoints
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.balancers.paced_urls import with_paced_urls
@@ -130,7 +133,7 @@ def test_url_of_many_names_that_sends_no_name_keeps_its_interval(loader, port, s
         (Target("192.0.2.1", 443, "https", "/"), WWW),
         (Target("192.0.2.1", 8080, "http", "/"), None),
         (Target("192.0.2.1", 80, "http"), None),
-        (Target("192.0.2.1", 80), None),
+        (Target("192.0.2.1", 80, "tcp"), None),
         (Target("192.0.2.1", 80, "http", "/", "web.example.net"), "web.example.net"),
     ],
 )
@@ -161,3 +164,66 @@ def test_tls_check_of_a_cname_pool_verifies_the_steered_name(loader: ConfigLoade
     toml = f'{POOL}record = "CNAME"\nendpoints = ["tls://a.example.net:993"]'
     (lb,) = loader.load(toml).loadbalancers
     assert lb.endpoints[0].monitor.http.server_name == WWW
+
+
+def other_hosts(loader, entry, name_count, target=None):
+    lines = "".join(f'"s{n}.example.org" = {{ {entry} }}\n' for n in range(name_count))
+    lbs = loader.load(f"[lb]\n{lines}").loadbalancers
+    lbs = with_discovered_endpoints(lbs, dict.fromkeys(lbs[0].places, (target,)))
+    return {e.monitor.other_host for lb in lbs for e in lb.endpoints} - {""}
+
+
+RESOLVED = Target("192.0.2.1", name="web.example.net")
+FROM_FILE = f'endpoints-from = "{TARGETS}"'
+
+
+@pytest.mark.parametrize(
+    ("entry", "target", "names_max"),
+    [
+        ('endpoints = ["http://192.0.2.1:8080/"]', None, 1),
+        ('endpoints = ["http://192.0.2.1:8080"]', None, 0),
+        ('endpoints = ["http://192.0.2.1:8080/"], host-header = ""', None, 0),
+        ('endpoints = ["http://192.0.2.1:8080/"], host-header = "x.example"', None, 0),
+        ('endpoints = ["https://web.example.net/"]', RESOLVED, 10),
+        ('endpoints = ["https://web.example.net:8443/"]', RESOLVED, 1),
+        ('endpoints = ["tcp://web.example.net:80"]', RESOLVED, 0),
+        ('endpoints-from = "srv://_http._tcp.example.net"', RESOLVED._replace(port=81), 1),
+        ('endpoints-from = "k8s://nodes?check=https:443"', Target("192.0.2.1"), 10),
+        ('endpoints-from = "k8s://nodes?check=tcp:80"', Target("192.0.2.1"), 0),
+        (FROM_FILE, Target("192.0.2.1", 8080, "http", "/"), 1),
+        (FROM_FILE, Target("192.0.2.1", 80, "http", "/", "web.example.net"), 10),
+        (FROM_FILE, Target("192.0.2.1", 80, "tcp"), 0),
+    ],
+)
+def test_other_urls_try_the_name_unless_too_many_names_share_them(loader, entry, target, names_max):
+    if names_max:
+        assert len(other_hosts(loader, entry, names_max, target)) == names_max
+    assert other_hosts(loader, entry, names_max + 1, target) == set()
+
+
+@pytest.mark.parametrize(
+    "entry", ['endpoints = ["http://192.0.2.1:8080/", "http://web.example.net/"]', FROM_FILE]
+)
+def test_trying_the_name_changes_no_stored_digest(loader, monkeypatch, entry):
+    config = loader.load(LB + entry)
+    monkeypatch.setattr(loadbalancers, "with_other_host", lambda endpoint, _: endpoint)
+    former = loader.load(LB + entry)
+    assert config.loadbalancers != former.loadbalancers
+    assert config.digest == former.digest
+    assert load_balancer_digests(*config.loadbalancers) == load_balancer_digests(
+        *former.loadbalancers
+    )
+
+
+@pytest.mark.parametrize(
+    ("text", "urls"),
+    [
+        ("192.0.2.1:80", {"tcp://192.0.2.1:80", "http://192.0.2.1:80/"}),
+        ("192.0.2.1:443", {"tcp://192.0.2.1:443", "https://192.0.2.1:443/"}),
+        ("192.0.2.1:8080", {"tcp://192.0.2.1:8080"}),
+        ("tcp://192.0.2.1:80", {"tcp://192.0.2.1:80"}),
+    ],
+)
+def test_discovered_web_port_keeps_its_port_check_and_gets_a_website_check(loader, text, urls):
+    (listed,) = parse_targets(TARGETS, f'[{{"targets": ["{text}"]}}]')
+    assert {m.url for m in running_checks(loader, LB + FROM_FILE, listed.target)} == urls

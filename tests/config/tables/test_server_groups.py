@@ -45,7 +45,7 @@ def test_members_with_missing_or_swapped_names_have_different_digests(loader):
     "entry",
     [
         '"smtp://192.0.2.1"',
-        '"https://192.0.2.1:8443/ready"',
+        '"https://192.0.2.1:8443"',
         '"tls://192.0.2.1:993"',
         '"dns://192.0.2.1/example.org"',
         '"ping://192.0.2.1"',

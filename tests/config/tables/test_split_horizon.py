@@ -205,7 +205,7 @@ def test_each_view_may_have_a_file_of_its_own(loader: ConfigLoader, tables_toml:
         "api.example.org@inside": ("10.0.0.2", "192.0.2.1"),
         "api.example.org@outside": ("192.0.2.1",),
     }
-    assert len(settings.monitors) == 2
+    assert sum(monitor.protocol == "tcp" for monitor in settings.monitors.monitors) == 2
 
 
 @pytest.mark.parametrize(

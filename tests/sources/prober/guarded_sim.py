@@ -3,11 +3,11 @@
 import bisect
 import itertools
 from collections import Counter
-from types import SimpleNamespace
 
 from dnslb.model.balancers.auto_checks import PAGE_S
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.checks.web.codec import CheckResponse
 from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from dnslb.sources.prober.scheduling.probe import Check
@@ -26,7 +26,7 @@ def result_of(monitor: Monitor, status: int) -> CheckResult:
         return CheckResult(False, Reason("status", status=status))
     success = HttpSuccess(*PASS_RESULT)
     success.status = status
-    success.response = SimpleNamespace(origin_sign=None)
+    success.response = CheckResponse(status, is_expected=True)
     return success
 
 

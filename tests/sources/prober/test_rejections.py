@@ -8,6 +8,7 @@ import pytest
 from dnslb.model.balancers.auto_checks import OK_RANGES
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
+from dnslb.sources.prober.checks.web.codec import CheckResponse
 from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.limiter_rules import QUIET_S
 from dnslb.sources.prober.request_pacer import RequestPacer
@@ -16,6 +17,7 @@ from tests.sources.prober.hosting_sim import BAD_GATEWAY, A, HostingSim
 from tests.sources.prober.schedule_sim import ScheduleSim, monitor_list
 
 TOO_MANY_REQUESTS = HttpSuccess(*PASS_RESULT)
+TOO_MANY_REQUESTS.response = CheckResponse(429, is_expected=True)
 TOO_MANY_REQUESTS.status = 429
 
 PAGE = (PASS_RESULT, 0.005)

@@ -137,6 +137,8 @@ def _awaits_trial(probe: Probe, now: float, *, risk_below: int) -> bool:
         return False
     if query.is_plain_failing or now < query.omitted_until or probe.vote.is_out:
         return False
+    if not probe.may_send_query:
+        return False
     if probe.redirect is not None and probe.redirect.is_following:
         return False
     website = probe.website

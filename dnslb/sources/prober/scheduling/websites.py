@@ -227,4 +227,4 @@ def server_key(monitor: Monitor) -> str:
 
 def website_key(monitor: Monitor) -> str:
     """Return the `Website.key` of a check, which is stored."""
-    return f"{server_key(monitor)} {monitor.host_header}{monitor.path}"
+    return f"{server_key(monitor)} {monitor.other_host or monitor.host_header}{monitor.path}"

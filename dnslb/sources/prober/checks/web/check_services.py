@@ -2,6 +2,7 @@
 
 import socket
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager
 from typing import Protocol
 
 type Pace = Callable[[], Awaitable[None]]
@@ -17,6 +18,13 @@ class CheckServices(Protocol):
 
     It takes over connections, paces requests, limits TLS handshakes and runs regular expressions.
     """
+
+    @property
+    def reads_to_end(self) -> bool:
+        """Whether the check waits for the end of a healthy response; see `variants.whole_body`."""
+
+    def waiting_for_body(self) -> AbstractContextManager[None]:
+        """Keep that wait out of the check's timeout and response time."""
 
     async def pace(self, *, is_redirect: bool) -> None:
         """Wait until the server may get another request; see `RequestBudget` and `RequestPacer`."""

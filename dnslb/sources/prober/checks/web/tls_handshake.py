@@ -96,8 +96,9 @@ async def handshake(
             raise CheckFailed(result) from error
         raise
     stream.stop_throttling()
-    if accepts_address(monitor) and not covers_name_or_address(
-        tls_conn.getpeercert() or {}, hop.host, monitor.host
+    if accepts_address(monitor) and not any(
+        covers_name_or_address(tls_conn.getpeercert() or {}, name, monitor.host)
+        for name in (hop.host, monitor.other_host or hop.host)
     ):
         raise CheckFailed(CheckResult(False, Reason("certificate-name")))
     return tls_conn

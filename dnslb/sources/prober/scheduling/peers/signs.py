@@ -72,6 +72,8 @@ def _observe_website(monitor: Monitor, success: HttpSuccess) -> Iterator[Observa
     # A certificate for another name is not this website's, whatever its dates.
     if monitor.unverified and success.is_https and success.reason.kind != "untrusted-name":
         yield Observation(Sign.EXPIRED_CERTIFICATE, success.reason == EXPIRED_NOTICE)
+    if monitor.other_host:
+        return  # For a discovered port, ``learn`` could not accept an intended change.
     if HTTPStatus.OK <= success.status < HTTPStatus.MULTIPLE_CHOICES:
         yield from _observe_page(success)
     elif success.status == HTTPStatus.NOT_FOUND:

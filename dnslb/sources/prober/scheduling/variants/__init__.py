@@ -1,0 +1,1 @@
+"""Decides which variant of its request a check sends, and what the response then means."""

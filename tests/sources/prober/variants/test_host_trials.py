@@ -1,0 +1,149 @@
+"""A URL check also sends the published name, to the servers that pass with it."""
+
+import pytest
+
+from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.votes.health import DOWN, UP
+from dnslb.sources.prober.refusals import REFUSAL_GAP_S
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult
+from dnslb.sources.prober.scheduling.websites import WebsiteMemory
+from tests.sources.prober.schedule_sim import ScheduleSim, monitor_list
+
+A, B = "192.0.2.1", "192.0.2.2"
+WWW = "www.example.org"
+URL = {"port": 8080, "path": "/", "other_host": WWW}
+FRONT_PAGE = {**URL, "port": 80, "kind": "website", "host_header": WWW, "interval_s": 10.0}
+
+
+class HostSim(ScheduleSim):
+    """Two servers. ``plain`` and ``named`` have their statuses for the two requests."""
+
+    def __init__(self, plain=(200, 200), named=(200, 200), memory=None, fields=URL):
+        self.plain = dict(zip((A, B), plain, strict=True))
+        self.named = dict(zip((A, B), named, strict=True))
+        self.named_duration_s = 0.01
+        self.named_times = []
+        """When server A got each named request."""
+        self.memory = memory or WebsiteMemory({}, {})
+        monitors = monitor_list(*(Monitor("http", host, **fields) for host in (A, B)))
+        super().__init__(monitors, self._respond, accepts_connections=True, memory=self.memory)
+
+    def _respond(self, request, now):
+        is_named = request.host_header == WWW
+        if is_named and request.host == A:
+            self.named_times.append(now)
+        status = (self.named if is_named else self.plain)[request.host]
+        failure = CheckResult(False, Reason("status", status=status))
+        return (
+            PASS_RESULT if status == 200 else failure,
+            self.named_duration_s if is_named else 0.01,
+        )
+
+    def votes_after(self, duration_s):
+        self.run_until(self.now + duration_s)
+        return list(self.schedule.report.votes)
+
+    @property
+    def reason(self):
+        return str(next(iter(self.schedule.probes.values())).vote.reason)
+
+    @property
+    def was_ever_up(self):
+        return any(votes[0] == UP for _, votes, _ in self.reports)
+
+
+@pytest.mark.parametrize(
+    ("plain", "named", "reason"),
+    [
+        (200, 502, f"HTTP 502 for {WWW}"),
+        (404, 200, "HTTP 404"),
+        (503, 503, "HTTP 503"),
+        (404, 404, "HTTP 404"),
+    ],
+)
+@pytest.mark.parametrize("failed_at", [10, 11])
+def test_server_is_down_while_either_request_fails(plain, named, reason, failed_at):
+    sim = HostSim()
+    assert sim.votes_after(failed_at) == [UP, UP]
+    sim.plain[A], sim.named[A] = plain, named
+    assert sim.votes_after(2.5) == [DOWN, UP]
+    sim.reports.clear()
+    sim.votes_after(30)
+    assert (sim.was_ever_up, sim.reason) == (False, reason)
+    sim.plain[A] = sim.named[A] = 200
+    assert sim.votes_after(2) == [UP, UP]
+    sim.named[A] = 502
+    assert sim.votes_after(2.5) == [DOWN, UP]
+
+
+def test_alternating_adds_no_requests():
+    sim = HostSim()
+    sim.votes_after(100)
+    assert all(len(times) <= 103 for times in sim.start_times_by_monitor.values())
+
+
+@pytest.mark.parametrize("status", [400, 403, 404, 421])
+@pytest.mark.parametrize("other_status", [200, 403])
+def test_port_that_rejects_the_name_stays_up_and_earns_no_ban(status, other_status):
+    sim = HostSim(named=(status, other_status))
+    assert sim.votes_after(2500) == [UP, UP]
+    assert not any(DOWN in votes for _, votes, _ in sim.reports)
+    first, second, third = sim.named_times
+    assert third - second > second - first >= REFUSAL_GAP_S
+
+
+def test_port_that_begins_to_reject_the_name_stays_up():
+    sim = HostSim()
+    sim.votes_after(10)
+    sim.named[A] = 400
+    sim.named_times.clear()
+    assert sim.votes_after(600) == [UP, UP]
+    assert len(sim.named_times) == 1
+    assert not any(DOWN in votes for _, votes, _ in sim.reports)
+
+
+def test_restart_does_not_repeat_a_refused_trial():
+    sim = HostSim(named=(403, 403))
+    sim.votes_after(10)
+    restarted = HostSim(named=(403, 403), memory=sim.memory)
+    assert (restarted.votes_after(600), restarted.named_times) == ([UP, UP], [])
+
+
+@pytest.mark.parametrize(("other_status", "vote"), [(200, DOWN), (502, UP)])
+def test_error_in_a_trial_counts_only_if_another_server_has_passed(other_status, vote):
+    assert HostSim(named=(502, other_status)).votes_after(5) == [vote, UP]
+
+
+def test_name_that_is_nearly_too_slow_for_the_timeout_does_not_count():
+    sim = HostSim()
+    sim.named_duration_s = 0.9
+    sim.votes_after(30)
+    sim.named_duration_s = 5.0
+    assert sim.votes_after(300) == [UP, UP]
+    assert not any(DOWN in votes for _, votes, _ in sim.reports)
+
+
+def test_name_alone_decides_on_servers_that_know_no_other_host():
+    sim = HostSim(plain=(404, 404))
+    assert sim.votes_after(10) == [UP, UP]
+    assert not any(DOWN in votes for _, votes, _ in sim.reports)
+    sim.named[A] = 404
+    assert sim.votes_after(2) == [DOWN, UP]
+
+
+@pytest.mark.parametrize(("plain", "named"), [(200, 502), (404, 200)])
+def test_restart_does_not_publish_a_server_that_fails_one_request(plain, named):
+    sim = HostSim()
+    sim.votes_after(10)
+    restarted = HostSim((plain, 200), (named, 200), sim.memory)
+    assert (restarted.votes_after(10), restarted.was_ever_up) == ([DOWN, UP], False)
+
+
+def test_front_page_of_a_discovered_port_counts_once_it_has_passed():
+    sim = HostSim(named=(200, 400), fields=FRONT_PAGE)
+    assert sim.votes_after(30) == [UP, UP]
+    reasons = [probe.vote.reason for probe in sim.schedule.probes.values()]
+    assert [reason and reason.kind for reason in reasons] == [None, "connect-only"]
+    sim.named[A] = 502
+    assert sim.votes_after(15) == [DOWN, UP]
