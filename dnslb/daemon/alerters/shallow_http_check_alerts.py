@@ -26,9 +26,11 @@ _INFO_KIND_BY_ORIGIN: Mapping[OriginNote, Kind] = {
     "cache": Kind.CHECK_CACHED,
     "file": Kind.CHECK_STATIC,
     "proxy": Kind.CHECK_PROXY,
+    "redirect": Kind.CHECK_PROXY,
 }
 """The alert kinds for checks that would miss a failure. A static site is fine, so they are info."""
 _ALERT_SUBJECT = "health checks"
+_REDIRECT_SUBJECT = "redirected health checks"
 type _ShallowChecks = frozenset[tuple[OriginNote, Monitor]]
 
 
@@ -96,8 +98,9 @@ class ResponseOriginAlerter:
                 monitors = sorted(still_static, key=describe_check_url)
             if note in _WARNING_KIND_BY_ORIGIN:
                 monitors = [m for m in monitors if m not in self._drained_suspects]
+            subject = _REDIRECT_SUBJECT if note == "redirect" else _ALERT_SUBJECT
             if not monitors:
-                self._alerts.clear(alert_kind)
+                self._alerts.clear(alert_kind, subject)
                 continue
             urls_text = join_limited(list(dict.fromkeys(map(describe_check_url, monitors))), 3)
             text = describe_origin(note, urls_text)
@@ -109,9 +112,9 @@ class ResponseOriginAlerter:
             advice = origin_advice(note, monitors)
             if note in _WARNING_KIND_BY_ORIGIN:
                 next_step = f"check the application, and drain the server if it is down; {advice}"
-                self._alerts.put("warning", alert_kind, _ALERT_SUBJECT, text, next_step)
+                self._alerts.put("warning", alert_kind, subject, text, next_step)
             else:
-                self._alerts.put("info", alert_kind, _ALERT_SUBJECT, text, advice)
+                self._alerts.put("info", alert_kind, subject, text, advice)
 
     def _track_static_checks(self, shallow_checks: _ShallowChecks) -> set[Monitor]:
         """Return the checks that get a file, and that the open incident may be about."""

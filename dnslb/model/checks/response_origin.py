@@ -11,7 +11,7 @@ from datetime import UTC
 from email.utils import parsedate_to_datetime
 from typing import Literal
 
-Origin = Literal["cache", "file", "proxy"]
+Origin = Literal["cache", "file", "proxy", "redirect"]
 type OriginSign = Literal[Origin, "stale", "none"]
 """What one response shows: its `Origin`, a stale copy from a cache, or no sign of either."""
 type OriginNote = Literal[Origin, "stale", "became-file"]
@@ -23,7 +23,7 @@ After that, it assumes that the site is meant to be static.
 """
 ORIGIN_HEADERS = (
     "age|etag|last-modified|x-varnish|x-[\\w-]{0,40}cache[\\w-]{0,40}|(?:cf-)?cache-status"
-    "|server|via|content-length|content-type"
+    "|server|via|content-length|content-type|location"
 )
 """A regular expression for the names of all headers that this module looks at."""
 
@@ -37,6 +37,7 @@ _CACHE_HIT_PATTERN = re.compile(
 )
 _STALE_PATTERN = re.compile(r"(?<![a-z=-])stale(?![a-z-])|\bhit;.*\bttl=-", re.IGNORECASE)
 _POSITIVE_AGE_PATTERN = re.compile(r"0*[1-9][0-9]*")
+_ABSOLUTE_URL_RE = re.compile(r"(https?:)?//", re.IGNORECASE)
 _ETAG_PATTERN = re.compile(r'(?:W/)?"([0-9a-z-]{1,64}?)(?:-(?:gzip|br|zstd))?"')
 _DEFAULT_PAGE_RE = re.compile(
     rb"<hr><center>(nginx|openresty)[^<]*</center>"
@@ -60,6 +61,8 @@ def origin_of(status: int, headers: Mapping[str, str], body: bytes) -> Origin | 
         return "cache"
     if 200 <= status < 300 and _is_static_file(headers):
         return "file"
+    if 300 <= status < 400 and _ABSOLUTE_URL_RE.match(headers.get("location", "")):
+        return "redirect"  # A login gateway's cannot be told from the application's own.
     if _DEFAULT_PAGE_RE.search(body[:STOCK_PAGE_BYTES_MAX]) or _is_caddy_default(status, headers):
         return "proxy"
     return None

@@ -18,15 +18,20 @@ MONITORS = MonitorList((Monitor("http", "192.0.2.1", 80, "/", host_header="examp
 
 
 class FakeAlerts(dict[str, str]):
+    def __init__(self) -> None:
+        self._subjects: dict[str, str] = {}
+
     def put(self, severity: str, kind: str, subject: str, sentence: str, next_step: str) -> None:
         assert severity == ("warning" if kind.startswith("response-") else "info")
         self[kind] = sentence
+        self._subjects[kind] = subject
 
     def in_open_incidents(self, kind: str) -> dict[str, OpenAlert]:
         return {}
 
-    def clear(self, kind: str) -> None:
-        self.pop(kind, None)
+    def clear(self, kind: str, subject: str) -> None:
+        if self._subjects.get(kind) == subject:
+            self.pop(kind, None)
 
 
 def make_report(agent: str, note: OriginNote | None, vote: int = UP) -> Report:
@@ -41,6 +46,7 @@ def make_report(agent: str, note: OriginNote | None, vote: int = UP) -> Report:
         ("file", ["check-static"]),
         ("cache", ["check-cached"]),
         ("proxy", ["check-proxy"]),
+        ("redirect", ["check-proxy"]),
     ],
 )
 def test_signs_of_a_failed_application_are_warnings_and_other_signs_are_info(

@@ -85,3 +85,10 @@ def test_error_page_of_an_application_has_no_known_origin() -> None:
 )
 def test_malformed_headers_are_tolerated(headers: dict[str, str]) -> None:
     assert origin_of(200, headers, b"") in ("cache", None)
+
+
+@pytest.mark.parametrize(
+    ("location", "origin"), [("https://login.example.net/?next=www", "redirect"), ("/login", None)]
+)
+def test_redirect_to_another_origin_is_a_sign_whatever_its_body(location, origin):
+    assert origin_of(302, {"location": location}, b"") == origin
