@@ -24,6 +24,7 @@ from dnslb.discovery.names.capacity import ReleasedRRsets
 from dnslb.discovery.names.discovery import ControllerLink, NameDiscovery
 from dnslb.errors import DnslbError
 from dnslb.model.balancers.discovered_names import Discovered
+from dnslb.model.balancers.endpoint_count import EndpointCount
 from dnslb.model.balancers.host_names import SRV
 from dnslb.model.balancers.limits import ENDPOINTS_MAX
 from dnslb.model.balancers.loadbalancer import PRIORITY_MAX, LoadBalancer, address_limit
@@ -51,10 +52,11 @@ class _TargetIndex:
     them.
     """
 
-    def __init__(self, discovered: Discovered) -> None:
+    def __init__(self, discovered: Discovered, configured: EndpointCount) -> None:
         names = (*discovered.declarations.values(), *discovered.claims.values())
-        target_lists = [*discovered.endpoints.values(), *(d.targets for ds in names for d in ds)]
-        self.count = sum(map(len, target_lists))
+        declared_lists = [declaration.targets for group in names for declaration in group]
+        target_lists = [*discovered.endpoints.values(), *declared_lists]
+        self.count = configured.total(discovered.endpoints) + sum(map(len, declared_lists))
         # The discovered addresses of each host name.
         self.addresses_by_name: dict[str, list[str]] = {}
         for targets in target_lists:
@@ -123,7 +125,9 @@ class EndpointDiscovery:
         )
         self._stored = Discovered()
         self._stored_at_lease_loss = self._stored
-        self._index_cache = _TargetIndex(self._stored)
+        self._count = EndpointCount(())
+        self._oversized_sources: set[str] = set()
+        self._index_cache = _TargetIndex(self._stored, self._count)
         self._index_key = CacheKey()
 
     @property
@@ -157,6 +161,7 @@ class EndpointDiscovery:
             for source in lb.places:
                 self._lb_names_by_source[source].append(lb.name)
         self._loadbalancers = settings.loadbalancers
+        self._count = EndpointCount(settings.loadbalancers)
         for watch in self._watches.values():
             watch.set_loadbalancers(self._loadbalancers)
         self._response_waiters.unpark_all()
@@ -273,6 +278,7 @@ class EndpointDiscovery:
 
         No targets means that there is no usable result.
         """
+        self._oversized_sources.discard(source)
         try:
             items, problems = await self._list_entries(source)
         except DnslbError as error:
@@ -281,18 +287,24 @@ class EndpointDiscovery:
         ips_of = {item: addrs_of[item.name] if item.name else (item.target.host,) for item in items}
         # Check the limits on the number of endpoints first, so that an oversized list is never
         # built.
-        own_count = sum(map(len, ips_of.values()))
-        other_count = self._target_index().count - len(self.targets.get(source, ()))
-        total_count = own_count + other_count
-        for count, limit in ((own_count, address_limit([source])), (total_count, ENDPOINTS_MAX)):
-            if count > limit:
-                problem = (
-                    f"the endpoint list from {source} is ignored: it would bring the total to "
-                    f"{count} endpoints, above the limit of {limit}"
-                )
-                return self._with_current_cordons(source, items), [problem]
+        if problem := self._exceeded_limit(source, sum(map(len, ips_of.values()))):
+            return self._with_current_cordons(source, items), [problem]
         targets = (row.target._replace(host=host) for row, ips in ips_of.items() for host in ips)
         return tuple(dict.fromkeys(targets)), problems
+
+    def _exceeded_limit(self, source: str, target_count: int) -> str:
+        """Return why a source cannot have this many targets, or else ""."""
+        if target_count > (limit := address_limit([source])):
+            return (
+                f"the endpoint list from {source} is ignored: it would bring the total to "
+                f"{target_count} endpoints, above the limit of {limit}"
+            )
+        added_count = target_count - len(self.targets.get(source, ()))
+        total = self._target_index().count + self._count.of_source(source, added_count)
+        if total <= ENDPOINTS_MAX or not target_count:
+            return ""
+        self._oversized_sources.add(source)
+        return self._count.describe_excess(source, target_count, total)
 
     async def _resolve_names(
         self, source: str, entries: Sequence[ListedTarget], problems: list[str]
@@ -410,8 +422,8 @@ class EndpointDiscovery:
         return RecordTracker(query, known_hosts, self._clock, is_down)
 
     def _target_index(self) -> _TargetIndex:
-        if self._index_key.update(self._stored):
-            self._index_cache = _TargetIndex(self._stored)
+        if self._index_key.update(self._stored, self._count):
+            self._index_cache = _TargetIndex(self._stored, self._count)
         return self._index_cache
 
     def _is_unhealthy_everywhere(self, source: str, address: str) -> bool:
@@ -438,7 +450,9 @@ class EndpointDiscovery:
         # `getent` and `dig +search` use the search domains in /etc/resolv.conf, as dnslb does.
         step = f"run `getent ahosts {source}` on this machine to check the lookup"
         tests = self._wildcard_tests.get(source, {}).values()
-        if any(test.response_origin != "other" for test in tests):
+        if source in self._oversized_sources:
+            step = "list fewer targets, or move some of the names to another dnslb"
+        elif any(test.response_origin != "other" for test in tests):
             step = own_wildcard.WILDCARD_ADVICE
         elif source.startswith(SRV):
             srv_name = source.removeprefix(SRV)
@@ -468,6 +482,8 @@ class EndpointDiscovery:
         if known_count:
             impact = plural(known_count, "previously discovered endpoint")
             impact = f"dnslb keeps using and health-checking {impact}"
+        if known_count and self._target_index().count > ENDPOINTS_MAX:
+            impact += ", but names beyond the limit get none and do not fail over"
         facts = self._incomplete_names(source)
         self._alerts.put("warning", ALERT, source, f"{message}; {impact}", next_step, facts)
 

@@ -12,9 +12,14 @@ from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.discovery.endpoints import EndpointDiscovery
 from dnslb.discovery.file_sd.target_file import TargetFile, parse_endpoints
 from dnslb.errors import InvalidValue
+from dnslb.model.balancers import endpoint_count
 from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
-from dnslb.model.balancers.merge_discovered_endpoints import DiscoveredTargets, Target
+from dnslb.model.balancers.merge_discovered_endpoints import (
+    DiscoveredTargets,
+    Target,
+    with_discovered_endpoints,
+)
 from dnslb.model.state.decision_settings import Settings
 from dnslb.model.views.status import ControllerStatus
 from dnslb.net.clock import Clock
@@ -424,3 +429,35 @@ async def test_lapses_of_the_lease_do_not_keep_a_removed_address(autojump_clock:
         await lapse_lease(harness, {NAME: (Target(IP_A, name=NAME), Target(IP_C, name=NAME))})
         assert harness.discovered_hosts() == {IP_A, IP_C}
         nursery.cancel_scope.cancel()
+
+
+def sharing_names(count: int) -> tuple[LoadBalancer, ...]:
+    sources = (EndpointSource(NAME, (make_endpoint(f"tcp://{ANY_ADDRESS}:80"),)),)
+    return tuple(LoadBalancer(f"s{n}.example", (), sources=sources) for n in range(count))
+
+
+async def test_host_name_counts_against_the_limit_for_each_name_that_shares_it(
+    discovery_harness: DiscoveryHarness, autojump_clock: MockClock
+) -> None:
+    discovery_harness.resolver.addresses_by_name[NAME] = tuple(f"10.0.0.{n}" for n in range(90))
+    discovery_harness.discovery.configure(Settings(sharing_names(300)))
+    discovery_harness.discovery.set_leading(True)
+    await trio.sleep(2)
+    assert not discovery_harness.results
+    assert (
+        "27000 endpoints, above the limit of 20000, because each of 300 names counts its 90 targets"
+    ) in discovery_harness.alert_text
+
+    discovery_harness.discovery.configure(Settings(sharing_names(200)))
+    await trio.sleep(3)
+    assert (len(discovery_harness.discovered_hosts()), discovery_harness.alert_text) == (90, "")
+
+    discovery_harness.discovery.configure(Settings(sharing_names(300)))
+    await trio.sleep(3)
+    assert "names beyond the limit get none" in discovery_harness.alert_text
+
+
+def test_stored_targets_are_not_expanded_beyond_the_limit(monkeypatch) -> None:
+    monkeypatch.setattr(endpoint_count, "ENDPOINTS_MAX", 5)
+    lbs = with_discovered_endpoints(sharing_names(3), {NAME: (Target(IP_A), Target(IP_B))})
+    assert [(len(lb.endpoints), len(lb.missing)) for lb in lbs] == [(2, 0), (2, 0), (0, 1)]

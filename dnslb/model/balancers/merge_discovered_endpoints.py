@@ -21,6 +21,7 @@ from dnslb.model.balancers.default_host import (
     may_send_each_name,
     without_default_host,
 )
+from dnslb.model.balancers.endpoint_count import names_beyond_limit
 from dnslb.model.balancers.loadbalancer import (
     ANY_ADDRESS,
     EndpointSource,
@@ -101,8 +102,9 @@ def with_discovered_endpoints(
     cache = {} if cache is None else cache
     uses = {(source.place, plain_name(lb.name)) for lb in lbs for source in lb.sources}
     name_counts = Counter(place for place, _ in uses)
+    excess_names = set(names_beyond_limit(lbs, targets))
     return tuple(
-        _add_discovered(lb, targets, name_counts, cache)
+        _add_discovered(lb, {} if lb.name in excess_names else targets, name_counts, cache)
         if lb.sources
         else lb
         for lb in lbs
