@@ -26,11 +26,11 @@ def response(status: int, headers: str, body: str = "") -> CheckResponse:
     return CheckResponse(status, True, raw_data=f"{headers}\r\n\r\n{body}".encode())
 
 
-def static_file(age_s: int) -> CheckResponse:
+def static_file(age_s: int, body: str = "") -> CheckResponse:
     """Return a file as nginx serves it."""
     modified = int(time.time()) - age_s
     date = formatdate(modified, usegmt=True)
-    return response(200, f'Last-Modified: {date}\r\nETag: "{modified:x}-2a"')
+    return response(200, f'Last-Modified: {date}\r\nETag: "{modified:x}-2a"', body)
 
 
 PAGE = response(200, "Content-Type: text/html")
@@ -103,6 +103,13 @@ def test_static_website_passes_when_its_maintenance_ends_first(initial, monkeypa
     website.serve(OLD_FILE, OLD_FILE, 660 if initial is PAGE else 60)
     website.serve(PAGE, PAGE)
     assert website.serve(OLD_FILE, PAGE) == [UP, UP]
+
+
+@pytest.mark.parametrize(("title", "vote"), [("Shop", UP), ("Back soon", DOWN)])
+def test_old_file_passes_if_it_has_the_title_of_the_applications_page(title, vote) -> None:
+    page = response(200, "Content-Type: text/html", "<title>Shop</title>")
+    old_file = static_file(30 * DAY_S, f"<title>{title}</title>")
+    assert Website(page, page).serve(old_file, page) == [vote, UP]
 
 
 def test_stale_copy_passes() -> None:

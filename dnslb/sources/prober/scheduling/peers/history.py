@@ -7,6 +7,7 @@ installation:
     the same request has passed twice without it      a standby that is a static mirror
     a file is older than the first of those passes,   a website that is converted to files one
     or older than a day                               server at a time; a page cache in files
+    a file lacks the title of the application's page  such a conversion, with older files
     it has not been accepted during the past day      the end of a maintenance page
 
 A sign that does not count is *accepted*. So is one that no other server has outdone for a day.
@@ -39,6 +40,7 @@ class SignHistory:
     _absent_count: int = 0
     _first_absent_at: float = NEVER
     _accepted_at: float = -NEVER
+    _usual_title: bytes = b""
 
     def record(
         self, observation: Observation, request: object, started_at: float, now: float
@@ -52,6 +54,7 @@ class SignHistory:
             self.shown_since = NEVER
             self.absent_at = started_at
             self._absent_count += 1
+            self._usual_title = observation.title or self._usual_title
             self._first_absent_at = min(self._first_absent_at, started_at)
         elif observation.sign.needs_change and not self._may_be_failure(observation, now):
             self.shown_since = NEVER
@@ -60,6 +63,8 @@ class SignHistory:
             self.shown_since = self.counted_at = now
 
     def _may_be_failure(self, observation: Observation, now: float) -> bool:
+        if observation.title and observation.title == self._usual_title:
+            return False
         if self.shown_since != NEVER:
             return now - self.counted_at < STATIC_FILE_ALERT_S
         return (

@@ -5,6 +5,7 @@ certificates, or its website may be static. `comparison` decides that.
 """
 
 import math
+import re
 from collections.abc import Iterator
 from enum import Enum
 from http import HTTPStatus
@@ -22,6 +23,7 @@ from dnslb.sources.prober.result import CheckResult
 _LEARN_ADVICE = "if that is intended, run dnslbctl learn for this name"
 _TRAEFIK_NOT_FOUND = b"404 page not found"
 """Traefik's response without a route. Applications in Go may send the same."""
+_TITLE_RE = re.compile(rb"<title>([^<]{1,200})</title>", re.IGNORECASE)
 _STOCK_PAGE_TYPES = ("text/html", "text/plain")
 
 
@@ -54,6 +56,8 @@ class Observation(NamedTuple):
     is_shown: bool
     age_s: float = math.inf
     """For how long the server has had what it shows, such as a file."""
+    title: bytes = b""
+    """The title of the page, if that part of it has arrived."""
 
 
 def observe(monitor: Monitor, result: CheckResult) -> Iterator[Observation]:
@@ -82,12 +86,14 @@ def _observe_website(monitor: Monitor, success: HttpSuccess) -> Iterator[Observa
 
 def _observe_page(success: HttpSuccess) -> Iterator[Observation]:
     origin = success.origin_sign
+    match = _TITLE_RE.search(success.response.body_prefix)
+    title = match[1].strip() if match else b""
     if origin == "none":
-        yield Observation(Sign.STATIC_FILE, False)
+        yield Observation(Sign.STATIC_FILE, False, title=title)
     elif origin == "file":
         modified_wall = parse_http_date(success.response.headers.get("last-modified", ""))
         if modified_wall is not None:
-            yield Observation(Sign.STATIC_FILE, True, wall_s() - modified_wall)
+            yield Observation(Sign.STATIC_FILE, True, wall_s() - modified_wall, title)
 
 
 def _observe_not_found(success: HttpSuccess) -> Iterator[Observation]:
