@@ -3,8 +3,10 @@
 from collections.abc import Iterable
 
 from dnslb.api.server_names import group_by_server
+from dnslb.decide.status.lost_replicas import find_lost_replicas
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.ipv4_loss import only_ipv4
 from dnslb.model.views.status import LoadBalancerView
 
 NEVER_PASSED_TEXT = "left DNS without ever having passed a health check"
@@ -20,11 +22,14 @@ def is_short_of_servers(view: LoadBalancerView, settings: Settings) -> bool:
     """Return whether failures have left a name with too few servers, and no threshold is set.
 
     That is so with one server, with fewer than half of the undrained ones, or with fewer than
-    `min-published`. A name with `enough` or `role` is exempt, because its working replicas fail
-    their checks.
+    `min-published`. For a name with `enough` or `role` only the first applies, and a replica counts
+    as a server although it fails its check.
     """
     if not _has_default_warnings(view, settings):
         return False
+    if view.may_have_replicas:
+        lost = find_lost_replicas(view.config, view.check_errors, view.excluded)
+        return bool(lost) and not _has_other_alert(view, only_ipv4(lost) or lost)
     if view.rule == "min-published" and any(d.address in view.desired for d in view.down_addresses):
         return True
     addresses = [address for address in view.addresses if address not in view.excluded]
@@ -47,6 +52,8 @@ def has_moved_to_standby(view: LoadBalancerView, settings: Settings) -> bool:
     """
     if not _has_default_warnings(view, settings) or view.config.policy.is_cname:
         return False
+    if view.may_have_replicas:
+        return False
     primaries = view.config.preferred_addresses
     has_failed = any(down.address in primaries for down in view.down_addresses)
     has_left = primaries.isdisjoint(view.desired)
@@ -57,7 +64,7 @@ def _has_default_warnings(view: LoadBalancerView, settings: Settings) -> bool:
     """Return whether a working name has failures that the default thresholds apply to."""
     if view.state != "degraded" or not view.down_addresses:
         return False
-    if view.name not in settings.by_name or view.may_have_replicas:
+    if view.name not in settings.by_name:
         return False
     return not (settings.warn_below or settings.is_warn_below_set)
 

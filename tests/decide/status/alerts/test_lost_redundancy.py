@@ -12,6 +12,7 @@ from tests.decide.dual_stack import NAME, healthy_sim, settings_of
 
 A, B, C, D = (f"192.0.2.{i}" for i in range(1, 5))
 IPV6 = A6, B6, C6 = tuple(f"2001:db8::{i}" for i in range(1, 4))
+REPLICA_TEXT = "the Redis server is a replica, not a primary"
 
 
 def severity_after(sim: ControllerSim, *failed: str) -> str:
@@ -72,14 +73,62 @@ def test_failed_server_that_min_published_keeps_raises_a_warning():
     assert severity_after(healthy_sim(settings_of([A, B, C], min_published=3)), A) == "warning"
 
 
+def redis_sim(*hosts: str) -> ControllerSim:
+    """Return a name whose first server is the Redis primary, and whose others are replicas."""
+    checks = [Monitor("tcp", host, 6379, service="redis", role="primary") for host in hosts]
+    lb = make_balancer(NAME, *(EndpointSpec(check, check.host) for check in checks))
+    sim = healthy_sim(settings(replace(lb, role="primary")))
+    fail_with(sim, REPLICA_TEXT, *hosts[1:])
+    return sim
+
+
+def fail_with(sim: ControllerSim, text: str, *hosts: str) -> None:
+    sim.failure_text = text
+    sim.vote_all(dict.fromkeys(hosts, "down"))
+    sim.wait(2)
+
+
+def state_and_warnings(sim: ControllerSim) -> tuple[str, set[str]]:
+    kinds = {alert.kind for alert in sim.status.attention if alert.severity != "info"}
+    return sim.status.loadbalancers[NAME].state, kinds & {"degraded"}
+
+
+@pytest.mark.parametrize("hosts", [(A, B), (A, B, C), (A, B, B6)])
+@pytest.mark.parametrize("error", ["connection refused", "timed out after 1 s"])
+def test_loss_of_the_last_replica_is_a_warning_until_it_responds_again(hosts, error):
+    sim = redis_sim(*hosts)
+    assert state_and_warnings(sim) == ("healthy", set())
+    fail_with(sim, error, *hosts[1:])
+    assert state_and_warnings(sim) == ("degraded", {"degraded"})
+    fail_with(sim, REPLICA_TEXT, *hosts[1:])
+    assert state_and_warnings(sim) == ("healthy", set())
+
+
+def test_closed_port_of_a_cold_standby_is_normal_but_an_unreachable_one_is_not():
+    checks = [Monitor("tcp", host, 5432, service="postgres") for host in (A, B)]
+    lb = make_balancer(NAME, *(EndpointSpec(check, check.host) for check in checks), enough=1)
+    sim = healthy_sim(settings(lb))
+    fail_with(sim, "connection refused", B)
+    assert state_and_warnings(sim) == ("healthy", set())
+    fail_with(sim, "no route to host", B)
+    assert state_and_warnings(sim) == ("degraded", {"degraded"})
+
+
 def test_enough_replaces_the_default():
     assert severity_after(healthy_sim(settings_of([A, B, C], enough=2)), A, B) == "info"
 
 
 def test_replicas_that_fail_a_role_check_raise_no_warning():
-    checks = [Monitor("tcp", host, 6379, service="redis", role="primary") for host in (A, B, C)]
-    lb = make_balancer(NAME, *(EndpointSpec(check, check.host) for check in checks))
-    assert severity_after(healthy_sim(settings(replace(lb, role="primary"))), A, B) == "info"
+    sim = redis_sim(A, B, C)
+    assert state_and_warnings(sim) == ("healthy", set())
+
+
+def test_failed_server_raises_no_warning_while_two_others_work():
+    checks = [Monitor("http", host, 8008) for host in (A, B, C)]
+    lb = make_balancer(NAME, *(EndpointSpec(check, check.host) for check in checks), enough=1)
+    sim = healthy_sim(settings(lb))
+    fail_with(sim, "connection refused", C)
+    assert state_and_warnings(sim) == ("healthy", set())
 
 
 @pytest.mark.parametrize(("warn_below", "severity"), [(None, "warning"), (0, "info"), (1, "info")])
