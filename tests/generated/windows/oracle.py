@@ -38,6 +38,7 @@ RETRY_S = 60
 SAME_OUTAGE_S = 20
 """For how long a new page covers further names of its servers."""
 DELIVERY_S = 30
+RESOLUTION_S = 60
 
 
 class WindowOracle:
@@ -61,9 +62,12 @@ class WindowOracle:
         self._unplanned_at = -math.inf
         # When each name went down; infinite if its maintenance has covered a part of that outage.
         self._down_since: dict[Service, float] = {}
+        # When each name was last down outside its maintenance.
+        self._outage_at: dict[str, float] = {}
         self._left_dns_at: dict[ScheduledDrain, float] = {}
         # The drains that took a working machine out, as opposed to a failure.
         self._confirmed_drains: set[ScheduledDrain] = set()
+        self._paged_drains: set[ScheduledDrain] = set()
         # The machines that have been in all of their names since their last failure or deploy.
         self._settled_machines: set[Machine] = set()
         self._served = clients.served()
@@ -140,6 +144,7 @@ class WindowOracle:
             self._down_since.setdefault(service, self._now())
         is_outage = is_down and not is_planned
         if is_outage:
+            self._outage_at[name] = self._now()
             self._unplanned_at = self._now()
         is_hidden = is_outage and not self._is_paged(service)
         if self._lasts(("hidden", name), self._limit_s(PAGE_S), is_true=is_hidden):
@@ -167,7 +172,10 @@ class WindowOracle:
             if page.title in {f"outage ({name})" for name in planned}
             if page.words & {service.fqdn for service in services} <= planned
         ]
-        if self._lasts("open", self._limit_s(DELIVERY_S), is_true=titles):
+        # A page may also stand for a name that failed together with the one in its title.
+        recent = (name for name, at in self._outage_at.items() if self._now() - at < RESOLUTION_S)
+        is_needless = titles and planned.issuperset(recent)
+        if self._lasts("open", self._limit_s(DELIVERY_S), is_true=is_needless):
             raise Violation("false-alarm", f'"{titles[0]}" stays open during the maintenance')
 
     # ------------------------------------------------------------------------------------- drains
@@ -220,9 +228,13 @@ class WindowOracle:
             self._judge_started_drain(drain)
 
     def _require_page(self, drain: ScheduledDrain) -> None:
+        """Require an open page while a drain could still start, and afterwards any page."""
         name = drain.machine.name
         self._unplanned_at = self._now()
         is_paged = self._pager.has_page_with("drain", "scheduled", name)
+        if is_paged:
+            self._paged_drains.add(drain)
+        is_paged |= drain in self._paged_drains and not drain.covers(self._now())
         limit_s = self._limit_s(PAGE_S, FIRST_MINUTE_S + LEADER_CHANGES_S)
         if self._lasts(("missed", drain), limit_s, is_true=not is_paged):
             raise Violation("missed", f"the drain of {name} has neither started nor paged")
