@@ -7,6 +7,8 @@ from dataclasses import replace
 import pytest
 import trio
 
+from dnslb.cli.check.endpoints import check_endpoints_once
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.http_options import SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim, ReplicaIdentity
@@ -17,6 +19,7 @@ from dnslb.sources.prober.checks.service_base import ServerStates
 from dnslb.sources.prober.checks.services import mysql, ssh
 from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
+from tests.decide.controller_sim import make_balancer
 from tests.patience import WAIT_TIMEOUT_S
 from tests.programs import require_program
 from tests.system.servers.service_servers import ServiceServer, running_server
@@ -135,6 +138,33 @@ async def test_role_check_follows_a_redis_failover() -> None:
         assert (await has("primary"), await has("replica")) == (False, False)  # not synchronized
         assert await has("replica", "wrong") is None
         assert await checker.check() == PASS_RESULT
+
+
+async def test_dnslb_check_suggests_a_role_for_a_primary_and_its_replica() -> None:
+    async def warnings(role: Role | None = None) -> list[str]:
+        endpoints = (
+            EndpointSpec(replace(monitor, role=role), f"192.0.2.{number}")
+            for number, monitor in enumerate(monitors, 1)
+        )
+        lb = replace(make_balancer("db.example.org", *endpoints), role=role)
+        return [notice.sentence for notice in (await check_endpoints_once([lb])).notices]
+
+    with running_server("redis") as primary, running_server("redis") as replica:
+        monitors = [
+            Monitor("tcp", "127.0.0.1", server.port, timeout_s=9, service="redis")
+            for server in (primary, replica)
+        ]
+        for monitor in monitors:
+            await wait_message(monitor, "success")
+        assert await warnings() == []
+        await run_redis_cli(replica, "replicaof", "127.0.0.1", str(primary.port))
+        with trio.fail_after(WAIT_TIMEOUT_S):
+            while not (texts := await warnings()):  # noqa: ASYNC110 - the query has a time limit
+                await trio.sleep(0.1)
+        (text,) = texts
+        assert "replica on 192.0.2.2," in text
+        assert text.endswith('role = "primary"')
+        assert await warnings("primary") == []
 
 
 async def run_redis_cli(server: ServiceServer, *args: str) -> None:
