@@ -9,12 +9,28 @@ from typing import Literal, get_args
 
 TlsService = Literal["amqps", "imaps", "ldaps", "mqtts", "pop3s", "sips", "smtps"]
 """The services whose connections start with a TLS handshake."""
+HalfCloseService = Literal["amqp", "mongodb", "rdp", "sip", "xmpp"]
+"""The services whose check sends nothing, and waits for the server to close the connection too."""
 Service = Literal[
-    "ftp", "imap", "ldap", "mqtt", "mysql", "pop3", "postgres", "redis", "smtp", "ssh", TlsService
+    "ftp",
+    "imap",
+    "ldap",
+    "mqtt",
+    "mysql",
+    "pop3",
+    "postgres",
+    "redis",
+    "smtp",
+    "ssh",
+    HalfCloseService,
+    TlsService,
 ]
 SERVICES: tuple[Service, ...] = get_args(Service)
 TLS_SERVICES: frozenset[Service] = frozenset(get_args(TlsService))
-SCRIPTABLE_SERVICES: frozenset[Service] = frozenset({"ftp", "pop3", *TLS_SERVICES})
+HALF_CLOSE_SERVICES: frozenset[Service] = frozenset(get_args(HalfCloseService))
+SCRIPTABLE_SERVICES: frozenset[Service] = frozenset(
+    {"ftp", "pop3", *HALF_CLOSE_SERVICES, *TLS_SERVICES}
+)
 """The schemes that are a ``tcp`` check in a load balancer with ``send`` or ``expect-text``."""
 Role = Literal["primary", "replica"]
 ROLES: tuple[Role, ...] = get_args(Role)

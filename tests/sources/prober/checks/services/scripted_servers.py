@@ -2,7 +2,7 @@
 
 import trio
 
-from dnslb.model.checks.service_protocols import Service
+from dnslb.model.checks.service_protocols import HALF_CLOSE_SERVICES, Service
 from tests.patience import WAIT_TIMEOUT_S
 from tests.sources.prober import endpoints
 
@@ -19,6 +19,7 @@ MYSQL_ACCESS_DENIED_PACKET = (
     b"H\0\0\x02\xff\x15\x04#28000Access denied for user 'dnslb'@'localhost' (using password: NO)"
 )
 RECORDED_EXCHANGES: dict[Service, tuple[bytes, ...]] = {
+    **dict.fromkeys(HALF_CLOSE_SERVICES, (b"",)),
     "ftp": (b"", b"220-Welcome\r\n to the archive\r\n220 ready\r\n", b"QUIT\r\n"),
     "imap": (b"", b"* OK [CAPABILITY IMAP4rev1] Dovecot (Debian) ready.\r\n", b"a LOGOUT\r\n"),
     "ldap": (
