@@ -1,9 +1,11 @@
 """Finds the overrides and pauses that apply to a load balancer, and remembers those that ended."""
 
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
 
 from dnslb.decide.health.addresses import BalancerHealth
 from dnslb.decide.selection.context import EvaluationContext
+from dnslb.model.balancers.auto_checks import is_website_check, port_check_of
 from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.balancers.site_names import site_selector
 from dnslb.model.operator_commands import ANY_SCOPE, OperatorState, Override, Pause, covering_scopes
@@ -31,10 +33,13 @@ def find_override(
     A drain or force-down whose check is gone applies to every endpoint with its address, and the
     strictest override wins. Any of these takes precedence over an override of the site, except as
     `Override.yields_to_site` says. Overrides of endpoints with an auto-detected check are stored
-    under their address.
+    under their address. The website check of a discovered port follows its port check's override.
     """
     override_by_key = operator_state.overrides
     override = override_by_key.get((lb, endpoint.id)) or override_by_key.get((lb, endpoint.address))
+    if override is None and (monitor := endpoint.monitor).other_host and is_website_check(monitor):
+        port_check = replace(endpoint, monitor=port_check_of(monitor, monitor.port))
+        override = override_by_key.get((lb, port_check.id))
     if override is not None and override.kind == "force-up" and override.match == "nothing":
         override = None  # It is stored under the address, and was set for another check.
     for candidate in operator_state.by_address.get((lb, endpoint.address), ()):
