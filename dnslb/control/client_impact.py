@@ -96,7 +96,8 @@ def _describe_certain_effects(
         yield describe_ipv4_effect(join_limited(sorted(ipv4_names), _SHOWN_MAX), losses)
     if text := _describe_failed_addresses(status, failed_in_dns):
         yield text
-    if zones := _alert_subjects(status, Kind.SIGNATURES_ENDED):
+    expired = (alert for alert in status.attention if alert.kind == Kind.SIGNATURES_ENDED)
+    if zones := [alert.subject for alert in expired if alert.severity == "critical"]:
         yield f"validating resolvers cannot resolve {join_limited(zones, _SHOWN_MAX)}"
 
 

@@ -33,6 +33,8 @@ _SEPARATE_AFTER_S = 60.0
 """A zone that still worked this long after another one had failed has a cause of its own."""
 _HEALTHY_RULES = ("verdict", "min-published", "recovery", "replacement")
 """The selection rules of a name that is not down."""
+_HARMFUL_KINDS = (Kind.ALL_DOWN, Kind.FAMILY_DOWN, Kind.SIGNATURES_ENDED)
+"""The kinds that affect clients when they are critical, even without a failed address in DNS."""
 _PROVIDER_KINDS = (Kind.ZONE_ERROR, Kind.ZONE_UNKNOWN, Kind.FAILOVER_BLOCKED)
 
 
@@ -266,7 +268,7 @@ class _ProblemBuilder:
     def _with_impact(self, problem: Problem, alert: StatusAlert) -> Problem:
         view = self._view(alert)
         failed = frozenset(alert.facts.failed)
-        is_harmful = bool(failed) or alert.kind in (Kind.ALL_DOWN, Kind.FAMILY_DOWN)
+        is_harmful = bool(failed) or alert.kind in _HARMFUL_KINDS
         if view is not None:
             is_held = alert.kind == Kind.HELD_WITHDRAWAL
             is_harmful |= is_held and any(address.published for address in view.down_addresses)
@@ -289,7 +291,7 @@ class _ProblemBuilder:
             problem = problem._replace(addresses=failed)
         else:
             is_harmful &= alert.severity == "critical"
-        harm = alert.sentence if is_harmful or alert.kind == Kind.SIGNATURES_ENDED else ""
+        harm = alert.sentence if is_harmful else ""
         entry = entry_of(alert.kind)
         if alert.severity == "critical" and entry.scope == "all" and entry.stops_failover:
             problem = problem._replace(suspects=self._suspects)

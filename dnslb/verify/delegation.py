@@ -29,6 +29,7 @@ from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.dns.served_answers import WithdrawnAddress
 from dnslb.model.grouping import group_by
+from dnslb.model.views.status import Severity
 from dnslb.net.clock import Clock
 from dnslb.net.local_address import is_loopback
 from dnslb.ports import Alerts, PublishedRecords
@@ -68,6 +69,7 @@ class _Finding(NamedTuple):
     is_undelegated: bool = False
     is_inherited: bool = False
     """Whether it is known only from an open incident, which does not tell its cause."""
+    severity: Severity = "warning"
 
 
 @dataclass(slots=True)
@@ -172,13 +174,15 @@ class DelegationChecker:
     def _inherit_alerts(self, zone_names: set[str]) -> None:
         """Raise the alerts that an earlier process or leader has reported for these zones."""
         for kind, problem in _PROBLEM_BY_KIND.items():
-            for name in sorted(zone_names.intersection(self._alerts.in_open_incidents(kind))):
+            open_alerts = self._alerts.in_open_incidents(kind)
+            for name in sorted(zone_names.intersection(open_alerts)):
                 self._once_delegated.add(name)
                 self._zones[name].due_mono = -inf
                 finding = _Finding(
                     f"{name} had {problem} before dnslb restarted or the leader changed, and no "
                     "check has confirmed a fix",
                     f"inspect the zone with dig +trace {name} SOA; dnslb keeps checking it",
+                    severity=open_alerts[name].severity,
                     is_inherited=True,
                 )
                 self._set_alert(self._zones[name], kind, finding)
@@ -235,7 +239,7 @@ class DelegationChecker:
     def _set_alert(self, zone: _Zone, kind: Kind, finding: _Finding | None) -> None:
         if finding is not None:
             zone.findings[kind] = finding
-            self._alerts.put("warning", kind, zone.name, finding.message, finding.next_step)
+            self._alerts.put(finding.severity, kind, zone.name, finding.message, finding.next_step)
         elif zone.findings.pop(kind, None):
             self._alerts.clear(kind, zone.name)
 
@@ -303,9 +307,18 @@ class DelegationChecker:
             raise _Inconclusive
         if not problem:
             return None
+        next_step = f"re-sign {zone.name} on that server, or remove the DS record at the registrar"
+        # Resolvers try the next server after a bogus response, but know no hidden primary.
+        for server in servers:
+            if not referral.names_any([server]):
+                continue
+            if await self._view.find_expired_signatures(zone.name, [server], now_wall) == "":
+                effect = f"depend on the other name servers of {zone.name}"
+                return _Finding(f"{problem}, so resolvers that validate DNSSEC {effect}", next_step)
         return _Finding(
             f"{problem}, so resolvers that validate DNSSEC cannot resolve any name in {zone.name}",
-            f"re-sign {zone.name} on that server, or remove the DS record at the registrar",
+            next_step,
+            severity="critical",
         )
 
     async def _find_wrong_delegation(

@@ -23,6 +23,8 @@ from tests.verify.harness import NEW_IPS, OLD, ZONE, key
 from tests.verify.responses import make_response
 
 OWN_SERVER = NameServer("10.0.0.1", name="ns1.example.org")
+CURRENT_SERVER = NameServer("10.0.0.2", name="ns2.example.org")
+"""A server whose signatures never expire."""
 NOW_WALL = 1_767_225_600
 DS_RECORD = f"{ZONE}. 60 IN DS 1 13 2 {'ab' * 32}"
 
@@ -44,7 +46,7 @@ class FakeDelegation:
         self.foreign_ips = OLD
         self.resolved_ips: tuple[str, ...] = ()
         self.soa_records = (f"{ZONE}. 60 IN SOA ns1 host 1 1 1 1 1", rrsig(5))
-        self.servers = (OWN_SERVER,)
+        self.servers: tuple[NameServer, ...] = (OWN_SERVER,)
         self.queried_ips: list[str] = []
         self.alerts = AlertRecorder()
         self.records = FakePublishedRecords(key().name)
@@ -68,6 +70,8 @@ class FakeDelegation:
         self.queried_ips.append(address)
         if address == "10.0.0.8":
             return make_response(question, *self.parent_records)
+        if address == CURRENT_SERVER.address:
+            return make_response(question, self.soa_records[0], rrsig(5))
         if address == OWN_SERVER.address:
             return make_response(question, *self.soa_records) if self.soa_records else None
         return make_response(
@@ -180,15 +184,34 @@ async def test_expired_signatures_alert_only_if_parent_has_ds_record(
     assert (len(fake_delegation.queried_ips) > query_count) == has_alert
 
 
+@pytest.mark.parametrize(
+    ("delegated", "severity"),
+    [(["ns1"], "critical"), (["ns1", "ns2"], "warning")],
+    ids=["hidden primary", "second name server"],
+)
+async def test_expired_signatures_page_unless_a_delegated_server_has_current_ones(
+    fake_delegation: FakeDelegation, autojump_clock: MockClock, delegated: list[str], severity: str
+) -> None:
+    ns_records = (f"{ZONE}. 60 IN NS {host}.example.org." for host in delegated)
+    fake_delegation.parent_records = (*ns_records, DS_RECORD)
+    fake_delegation.servers = (OWN_SERVER, CURRENT_SERVER)
+    fake_delegation.soa_records = (fake_delegation.soa_records[0], rrsig(-1))
+    await trio.sleep(TICK_S + 1)
+    reported_severity, text = fake_delegation.alerts.alerts_by_key[SIGNATURES_EXPIRED, ZONE]
+    assert reported_severity == severity
+    assert ("cannot resolve" in text) == (severity == "critical")
+
+
 async def test_reported_signatures_stay_expired_until_a_server_responds(
     fake_delegation: FakeDelegation, autojump_clock: MockClock
 ) -> None:
-    fake_delegation.alerts.open_by_kind[SIGNATURES_EXPIRED] = {ZONE: OpenAlert("warning", 0.0)}
+    fake_delegation.alerts.open_by_kind[SIGNATURES_EXPIRED] = {ZONE: OpenAlert("critical", 0.0)}
     fake_delegation.parent_records = (f"{ZONE}. 60 IN NS ns1.example.org.", DS_RECORD)
     signed_soa = fake_delegation.soa_records
     fake_delegation.soa_records = ()
     await trio.sleep(3 * TICK_S)
     assert list(fake_delegation.alerts.alerts_by_key) == [(SIGNATURES_EXPIRED, ZONE)]
+    assert fake_delegation.alerts.alerts_by_key[SIGNATURES_EXPIRED, ZONE][0] == "critical"
     fake_delegation.soa_records = signed_soa
     await trio.sleep(2 * TICK_S)
     assert fake_delegation.alerts.alerts_by_key == {}
