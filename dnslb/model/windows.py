@@ -32,11 +32,13 @@ class Window:
     start_wall: float
     end_wall: float
     addresses: tuple[str, ...] = ()
-    """The addresses that a drain selected when it was scheduled. Only the views use them."""
+    """The addresses that a drain selects, for the views and to recognize a renamed server."""
     confirmed_names: tuple[str, ...] = ()
     """The load balancers in which a drain needed ``--yes`` when it was scheduled."""
     refusal: str = ""
     """Why the leader could not start a drain when it last tried; "" if it has not tried."""
+    former_subjects: tuple[str, ...] = ()
+    """The earlier names of a drain's server, which commands still accept."""
 
     @property
     def key(self) -> str:

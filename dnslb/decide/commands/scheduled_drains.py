@@ -82,7 +82,7 @@ def _own_windows(command: Command, context: CommandContext) -> list[Window]:
     return [
         window
         for window in scheduled_drains(context.operator.windows)
-        if window.subject == _subject_of(command)
+        if _subject_of(command) in (window.subject, *window.former_subjects)
         if command.lb is None or window.scope == _scope_of(command)
         if not command.keep_others or window.reason == command.reason.strip()
     ]
@@ -224,7 +224,11 @@ def check_start(
     edit = drain.override_edit
     assert edit is not None
     assert edit.record is not None
-    edit = replace(edit, record=replace(edit.record, scheduled_wall=window.start_wall))
+    former = {*edit.record.former_selectors, *map(normalize_selector, window.former_subjects)}
+    record = replace(
+        edit.record, scheduled_wall=window.start_wall, former_selectors=tuple(sorted(former))
+    )
+    edit = replace(edit, record=record)
     outcome = f"{drain.outcome}, as scheduled for {format_time(window.start_wall)}"
     return _without_windows(replace(drain, outcome=outcome, override_edit=edit), [window])
 

@@ -110,5 +110,5 @@ class DrainScheduler:
             self._store_row(window.key, None)
 
     def _store_row(self, key: str, window: Window | None) -> None:
-        change = update_rows(windows={key: window})
-        self._actions.append(self._store.propose(CommitOwner.SCHEDULE, change))
+        changes = (*self._store.unstored_windows(), update_rows(windows={key: window}))
+        self._actions.append(self._store.propose(CommitOwner.SCHEDULE, *changes))
