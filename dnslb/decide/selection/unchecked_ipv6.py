@@ -5,16 +5,16 @@ clients prefer it. It therefore leaves DNS when its server's IPv4 addresses are 
 returns with them only if it has been in DNS before, since nothing else shows that it works.
 
 An up vote keeps it from leaving, and a down vote keeps it from returning. dnslb stores these
-addresses until their own checks have a majority.
+addresses until their own checks have a majority. `unpaired_ipv6.py` covers unnamed servers.
 """
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from dnslb.decide.health.addresses import BalancerHealth, MonitoredAddress
 from dnslb.decide.health.votes import VoteTally
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.inputs import AddressCandidate
-from dnslb.model.balancers.loadbalancer import rtype_of
+from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.grouping import group_pairs
 from dnslb.model.votes.health import DOWN, UNKNOWN
 
@@ -22,17 +22,24 @@ type Followers = Mapping[str, Sequence[str]]
 """The IPv6 addresses that cannot be checked, each with the IPv4 addresses of its server."""
 
 
-def find_followers(health: BalancerHealth, votes: VoteTally) -> Followers:
+def find_uncheckable(health: BalancerHealth, votes: VoteTally) -> Sequence[str]:
+    """Return the IPv6 addresses that the agents cannot check."""
+    if UNKNOWN not in health.states:
+        return ()
+    ipv6 = (entry for entry in health.addresses if rtype_of(entry.address) == "AAAA")
+    return [entry.address for entry in ipv6 if _cannot_be_checked(entry, health, votes)]
+
+
+def find_followers(lb: LoadBalancer, uncheckable: Collection[str]) -> Followers:
     """Return the IPv6 addresses that follow the IPv4 addresses of their named servers."""
-    if UNKNOWN not in health.states or not (servers := health.lb.server_by_address):
+    if not uncheckable:
         return {}
+    servers = lb.server_by_address
     ipv4_by_server = group_pairs((s, a) for a, s in servers.items() if rtype_of(a) == "A")
     return {
-        entry.address: ipv4_by_server[server]
-        for entry in health.addresses
-        if rtype_of(entry.address) == "AAAA"
-        if (server := servers.get(entry.address, "")) in ipv4_by_server
-        if _cannot_be_checked(entry, health, votes)
+        address: ipv4_by_server[server]
+        for address in uncheckable
+        if (server := servers.get(address, "")) in ipv4_by_server
     }
 
 
@@ -79,13 +86,13 @@ def follow_servers(
 
 
 def addresses_that_may_return(
-    followers: Followers, health: BalancerHealth, context: EvaluationContext
+    followers: Iterable[str], health: BalancerHealth, context: EvaluationContext
 ) -> Collection[str]:
     """Return the new value of `OwnedRRset.unchecked_ipv6`.
 
     An address is forgotten once it is unlisted, or its own checks have a majority.
     """
-    addresses = {*context.unchecked_ipv6, *followers.keys() & (context.dns_addrs or ())}
+    addresses = {*context.unchecked_ipv6, *set(followers).intersection(context.dns_addrs or ())}
     if not addresses:
         return ()
     unknown = (a for a in health.addresses if a.best_role(health.states)[1] == UNKNOWN)

@@ -9,6 +9,12 @@ from dnslb.decide.selection.inputs import AddressCandidate, by_family, skipped_p
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.views.ipv4_loss import Ipv4Loss, has_only_ipv6, only_ipv4
 
+SUSPECT_IPV6_TEXT = "may lead to a failed server, and dnslb cannot check IPv6"
+NAME_SERVERS_STEP = (
+    "if a failed server has an IPv6 address, force that down too; list the addresses of each "
+    "server in [servers], so that they fail over together"
+)
+
 
 def find_ipv4_loss(
     balancer: Balancer,

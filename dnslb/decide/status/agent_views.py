@@ -13,15 +13,15 @@ def agent_views(tracker: AgentTracker) -> tuple[AgentView, ...]:
 
 
 def _agent_view(tracker: AgentTracker, name: str, agent: AgentState) -> AgentView:
-    # Anchors that are not also endpoints do not count as healthy endpoints.
-    anchor_up_flags = (agent.votes[index] == UP for index in tracker.anchor_only_indexes)
+    # Anchors and fallbacks that are not also endpoints do not count as healthy endpoints.
+    reference_up_flags = (agent.votes[index] == UP for index in tracker.reference_indexes)
     return AgentView(
         name=name,
         fresh=agent.is_fresh,
         is_suspect=agent.suspect and agent.is_fresh,
         seen_mono=agent.report.produced_mono if agent.report else None,
         report=agent.report,
-        healthy=agent.votes.count(UP) - sum(anchor_up_flags) if agent.is_fresh else 0,
+        healthy=agent.votes.count(UP) - sum(reference_up_flags) if agent.is_fresh else 0,
         skew_s=agent.skew_s,
         sentence=describe_agent(name, agent),
         votes=tracker.votes_of(agent) if agent.is_fresh else b"",

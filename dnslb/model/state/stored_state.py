@@ -26,6 +26,7 @@ from dnslb.model.operator_commands import (
 from dnslb.model.override_records import (
     OverrideKey,
     OverrideRecord,
+    drained_hosts,
     hidden_overrides,
     overrides_in_effect,
     records_from_rows,
@@ -168,6 +169,7 @@ class State(Tables, frozen=True):
             history=self.history,
             hidden_overrides=hidden,
             windows=self.windows,
+            drained_hosts=drained_hosts(self.overrides.values()),
         )
 
 

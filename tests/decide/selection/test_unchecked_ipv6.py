@@ -8,7 +8,7 @@ import pytest
 from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.checks.check_failure_reason import Reason
-from dnslb.model.votes.health import UNKNOWN
+from dnslb.model.votes.health import DOWN, UNKNOWN
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.dual_stack import NAME, critical_kinds, endpoints_of, published
 
@@ -21,11 +21,15 @@ NO_ROUTE = Reason("not-checked", "this machine has no route to the endpoint")
 class NoIpv6Sim(ControllerSim):
     """A simulation in which an unknown vote on an IPv6 address means that there is no route."""
 
+    failure = Reason("status", status=502)
+    """The reason of every down vote."""
+
     def feed(self, event):
         if isinstance(event, ReportArrived):
             report = event.report
             checks = enumerate(zip(report.monitors.monitors, report.votes, strict=True))
             reasons = {i: NO_ROUTE for i, (m, vote) in checks if ":" in m.host and vote == UNKNOWN}
+            reasons |= {i: self.failure for i, vote in enumerate(report.votes) if vote == DOWN}
             event = ReportArrived(replace(report, reasons={**report.reasons, **reasons}))
         return super().feed(event)
 
@@ -82,10 +86,66 @@ def test_address_is_never_published_for_the_first_time() -> None:
     assert published(sim) == (A, B, B6)
 
 
-def test_address_of_an_unnamed_server_stays() -> None:
-    sim = start([A, B, A6, B6], server_names=())
-    sim.report({A: "down"}, 60)
+@pytest.mark.parametrize("name_count", [1, 6])
+@pytest.mark.parametrize("should_restart", [False, True])
+def test_unpaired_addresses_leave_while_one_may_have_failed(
+    should_restart: bool, name_count: int
+) -> None:
+    sim = start([A, B, A6, B6], server_names=(), name_count=name_count)
+    sim.report({A: "down"}, 10)
     assert published(sim) == (B, A6, B6)
+    sim.wait(2000)
+    assert (published(sim), sim.held_ids(), critical_kinds(sim)) == ((B,), [], set())
+    if should_restart:
+        sim = restart(sim)
+        sim.report({B: "up"}, 20)
+        assert published(sim) == (B,)
+    sim.report({A: "up"}, 10)
+    assert published(sim) == (A, B, A6, B6)
+
+
+def test_unpaired_addresses_stay_and_page_if_only_ipv4_may_have_failed() -> None:
+    sim = start([A, B, A6, B6], server_names=())
+    sim.failure = Reason("timeout")
+    sim.report({A: "down"}, 60)
+    assert (published(sim), critical_kinds(sim)) == ((B, A6, B6), {"degraded"})
+    assert sim.command("force-down", A6).ok
+    sim.wait(5)
+    assert (published(sim), critical_kinds(sim)) == ((B, B6), set())
+
+
+def test_unpaired_addresses_stay_and_page_if_the_failed_server_may_have_none() -> None:
+    sim = start([A, B, C, A6, B6], in_dns=(A, B, C, A6, B6), server_names=())
+    sim.report({C: "down"}, 60)
+    assert (published(sim), critical_kinds(sim)) == ((A, B, A6, B6), {"degraded"})
+
+
+def test_unpaired_addresses_stay_when_a_standby_fails() -> None:
+    sim = start([A, B, A6, B6], [C], server_names=())
+    sim.report({C: "down"}, 60)
+    assert published(sim) == (A, B, A6, B6)
+
+
+def test_unpaired_address_stays_when_a_server_with_its_own_address_fails() -> None:
+    sim = start([A, B, A6, B6], server_names=((A, "a"), (A6, "a")))
+    sim.report({A: "down"}, 60)
+    assert published(sim) == (B, B6)
+
+
+def test_unpaired_address_stays_when_a_server_is_drained_in_both_families_and_stopped() -> None:
+    sim = start([A, B, A6, B6], server_names=())
+    assert sim.command("drain", A).ok
+    assert sim.command("drain", A6).ok
+    sim.report({A: "down"}, 60)
+    assert published(sim) == (B, B6)
+
+
+def test_unpaired_addresses_stay_in_a_total_outage() -> None:
+    sim = start([A, B, A6, B6], server_names=())
+    sim.report({A: "down"})
+    sim.report({B: "down"}, 120)
+    assert {A6, B6} < set(published(sim))
+    assert critical_kinds(sim)
 
 
 def test_address_returns_after_a_drain_of_its_server() -> None:

@@ -6,6 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
+from dnslb.decide.selection.fallback_hold import RECHECK_S
 from dnslb.model.steering import Pool, SteeredName, SteeredView
 from dnslb.net.dns.name_watcher import LookupResult
 from tests.daemon.commands.deploy_rig import MAIL1, MAIL2, SERVERS, WEB1, WEB2, alias, leader, site
@@ -110,10 +111,23 @@ async def test_fallback_on_the_server_counts_while_it_is_published(
 ) -> None:
     shop = site("shop", WEB2, when_all_down="fallback", fallback=(MAIL1,))
     async with leader(WWW, shop) as rig:
+        await rig.fail("shop", WEB2)
+        await trio.sleep(RECHECK_S)
+        rig.report()
+        assert not (await rig.run("drain", "web1")).ok
+        assert (await rig.advice()).startswith(f"do not stop: {MAIL1} leads to it")
+
+
+async def test_fallback_on_the_server_is_not_published_after_it_is_safe_to_stop(
+    autojump_clock: MockClock,
+) -> None:
+    shop = site("shop", WEB2, when_all_down="fallback", fallback=(MAIL1,))
+    async with leader(WWW, shop) as rig:
         assert (await rig.run("drain", "web1")).sentences[-1] == "web1: safe to stop"
         await rig.fail("shop", WEB2)
-        assert (await rig.advice()).startswith(f"do not stop: {MAIL1} leads to it")
-        assert not (await rig.run("drain", "web1")).ok
+        await trio.sleep(RECHECK_S)
+        rig.report()
+        assert (rig.sim.dns(shop.name), await rig.advice()) == ((WEB2,), "safe to stop")
 
 
 async def test_steered_ttl_counts_for_a_pool_that_the_server_has_left(
