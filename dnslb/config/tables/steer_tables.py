@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dnslb.config.syntax.errors import ProblemCollector, describe_value
 from dnslb.config.syntax.key_spelling import key_typo_hint
 from dnslb.config.syntax.toml import FromFile
+from dnslb.config.tables.steer_standbys import assign_standby_pools
 from dnslb.config.tables.steer_warnings import find_warnings
 from dnslb.errors import InvalidValue, Problem
 from dnslb.model.balancers.loadbalancer import LoadBalancer
@@ -32,17 +33,18 @@ def read_steer_tables(
     problems: ProblemCollector,
     *,
     isolates_errors: bool,
-) -> tuple[SteeredName, ...]:
-    """Return the steered names, and record the first error of each table.
+) -> tuple[tuple[SteeredName, ...], tuple[LoadBalancer, ...]]:
+    """Return the steered names and the updated load balancers; record each table's first error.
 
     With ``isolates_errors``, that error becomes the name's `SteeredName.fault` instead, so that it
     does not keep the pools from failing over.
     """
     if not isinstance(tables, dict):
         problems.error(origin.where(), f'expected tables [steer."NAME"], {describe_value(tables)}')
-        return ()
+        return (), tuple(loadbalancers)
     lbs_by_name = {plain_name(lb.name): lb for lb in loadbalancers}
     steered_by_name: dict[str, SteeredName] = {}
+    key_by_name: dict[str, str] = {}
     for key, table in tables.items():
         name = key
         try:
@@ -59,13 +61,19 @@ def read_steer_tables(
             steered = SteeredName(name, (), fault=str(problem))
             if not isolates_errors:
                 problems.add(problem)
-        else:
-            warnings = tuple(find_warnings(steered, lbs_by_name, get_providers(name).values()))
-            steered = steered._replace(warnings=warnings)
-        for warning in steered.warnings:
-            problems.warn_once(origin.where(key), warning)
         steered_by_name[name] = steered
-    return tuple(steered_by_name.values())
+        key_by_name[name] = key
+    lbs = assign_standby_pools(
+        loadbalancers, steered_by_name.values(), origin.document.values.get("lb")
+    )
+    lbs_by_name = {plain_name(lb.name): lb for lb in lbs}
+    for name, steered in steered_by_name.items():
+        if not steered.fault:
+            warnings = tuple(find_warnings(steered, lbs_by_name, get_providers(name).values()))
+            steered_by_name[name] = steered._replace(warnings=warnings)
+            for warning in warnings:
+                problems.warn_once(origin.where(key_by_name[name]), warning)
+    return tuple(steered_by_name.values()), lbs
 
 
 def steered_name_by_pool(tables: object) -> dict[str, str]:

@@ -57,7 +57,7 @@ def _countries(steered: SteeredName) -> set[str]:
 def _check_failover(lbs: Sequence[LoadBalancer]) -> Iterator[str]:
     for lb in lbs:
         priorities = {endpoint.priority for endpoint in lb.configured_endpoints}
-        if len(priorities) < 2 and lb.policy.when_all_down != "fallback":
+        if len(priorities) < 2 and not lb.standby_pool and lb.policy.when_all_down != "fallback":
             yield (
                 f"the pool {lb.name} has no standby, and keeps its clients even if all its servers "
                 "are down; add another pool's servers with priority = 1"

@@ -6,6 +6,7 @@ from dnslb.decide.changes.record_diff import RRsetDifference
 from dnslb.model.balancers.discovered_names import table_key
 from dnslb.model.balancers.loadbalancer import EndpointSource, EndpointSpec, LoadBalancer
 from dnslb.model.balancers.paced_urls import as_configured
+from dnslb.model.balancers.standby_pools import without_inherited
 from dnslb.model.cname import CNAME
 from dnslb.model.fingerprint import digest_of
 from dnslb.model.grouping import group_pairs
@@ -54,6 +55,7 @@ def load_balancer_digests(lb: LoadBalancer) -> bytes:
     and one of its priority. Discovered endpoints are represented by their sources, since all
     members use the same discovery results.
     """
+    lb = without_inherited(lb)
     endpoints = _configured_endpoints(lb)
     ids_by_addr = _check_ids_by_address(lb, endpoints)
     option_paths = (lb.auto_checks.options_path,) if lb.auto_checks.options_path else ()
@@ -97,6 +99,7 @@ class DigestComparison:
         *,
         is_migrated: bool,
     ) -> None:
+        lb = without_inherited(lb)
         self._active_digests = endpoint_digests(digests)
         self._is_migrated = is_migrated
         endpoints = (*_configured_endpoints(lb), *map(as_configured, lb.found))

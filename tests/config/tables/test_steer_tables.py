@@ -102,6 +102,26 @@ def test_risky_pool_gets_a_warning(loader: ConfigLoader, pools: str, warning: st
     assert sum(warning in text for text in loader.warnings(pools + steer())) == 1
 
 
+@pytest.mark.parametrize(
+    ("setting", "table", "standby_pool"),
+    [
+        ("", clients("country:DE"), "a.example.org"),
+        ("", steer(), ""),
+        ("", clients("country:DE") + steer().replace("www", "api"), ""),
+        ('when-all-down = "keep"\n', clients("10.0.0.0/8"), ""),
+        ('when-all-down = "none"\n', clients("country:DE"), ""),
+    ],
+)
+def test_only_a_locations_pool_without_its_own_policy_fails_over_to_the_default_pool(
+    loader: ConfigLoader, setting: str, table: str, standby_pool: str
+) -> None:
+    config = loader.load(POOLS.replace(", priority = 1", "") + setting + table)
+    assert [lb.standby_pool for lb in config.loadbalancers] == ["", standby_pool]
+    warnings = "".join(config.steered_names[0].warnings)
+    assert "a.example.org has no standby" in warnings
+    assert ("b.example.org has no standby" in warnings) == (not standby_pool)
+
+
 def test_standby_needs_the_families_of_the_other_pools(loader: ConfigLoader) -> None:
     pools = POOLS.replace('["tcp', '["tcp://[2001:db8::1]:80", "tcp')
     warnings = loader.load(pools + steer()).steered_names[0].warnings
