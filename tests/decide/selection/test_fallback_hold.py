@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.decide.events_and_actions import ReportArrived
+from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
@@ -70,6 +71,17 @@ def test_hidden_fallback_is_published_at_once_if_the_servers_respond(reason: Rea
     sim = start(A, B)
     sim.fail({A: reason, B: reason, PAGE: TIMEOUT}, 1)
     assert published(sim) == (PAGE,)
+
+
+def test_slow_website_check_that_still_passes_does_not_show_a_working_network() -> None:
+    port, page = Monitor("tcp", A, 80, kind="port"), Monitor("http", A, 80, "/", timeout_s=30)
+    lb = make_balancer(NAME, EndpointSpec(port, A), EndpointSpec(page, A), **POLICY)
+    sim = ReasonSim(settings(lb))
+    sim.start().fail({}, 20)
+    sim.failures = {A: TIMEOUT, PAGE: TIMEOUT}
+    sim.vote_all({port.url: "down", PAGE: "down"})
+    sim.wait(20)
+    assert (published(sim), critical_kinds(sim)) == ((A,), {"all-down"})
 
 
 def test_anchors_replace_the_check_of_the_fallback() -> None:
