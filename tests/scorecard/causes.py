@@ -17,7 +17,6 @@ CAUSES = {
         "their incident has ended."
     ),
     "held-fallback": "Without an HTTP 5xx, the guard keeps failed servers beside the fallback.",
-    "blind-fallback": "Without anchors, dnslb publishes the fallback when it loses its own uplink.",
     "standby-race": (
         "When a shared outage begins or ends, the name briefly moves to an IPv4-only standby, "
         "whose check fails later or passes sooner."

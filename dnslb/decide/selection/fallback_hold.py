@@ -4,6 +4,9 @@ The fallback is published at once if the address that failed last has responded,
 or a refusal. Otherwise its own port checks first get time for a new result. It is then held while
 the agents are *cut off*: those checks get no response, and neither does any address of the name.
 
+A check that already got no response while the name was working shows nothing, because a firewall
+may hide the fallback from the agents. A process that starts during the outage cannot know that.
+
 When the network returns, the fallback responds before the endpoints have recovered, so the hold
 lasts until their checks have had time to pass.
 
@@ -21,6 +24,7 @@ from dnslb.decide.selection.inputs import AddressCandidate, FallbackHold
 from dnslb.model.balancers.auto_checks import is_port_check
 from dnslb.model.balancers.fallback_checks import INTERVAL_S, TIMEOUT_S
 from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP
 
 _REPORT_TRANSIT_S = 1.0
@@ -38,6 +42,8 @@ class FallbackTimer:
         self._hold: FallbackHold | None = None
         # When the hold ends unless the agents are cut off; infinite while there is no such time.
         self._due_mono = math.inf
+        # Since when each check of the fallback has been down without a response.
+        self._silent_since_mono: dict[Monitor, float] = {}
 
     def update(
         self,
@@ -46,6 +52,7 @@ class FallbackTimer:
         context: EvaluationContext,
     ) -> FallbackHold | None:
         """Return why the fallback must not be added to DNS now, or None if it may be."""
+        self._track_silence(context)
         if any(c.state == "healthy" for c in candidates):
             # Only the A record can get the fallback, and IPv6 shows nothing about IPv4.
             candidates = [c for c in candidates if c.is_ipv4]
@@ -79,7 +86,7 @@ class FallbackTimer:
         context: EvaluationContext,
     ) -> None:
         now_mono = context.now.mono
-        if _is_cut_off(candidates, health, context):
+        if self._is_cut_off(candidates, health, context):
             self._hold, self._due_mono = "unreachable", math.inf
             return
         if self._hold == "unreachable":
@@ -93,19 +100,32 @@ class FallbackTimer:
         if now_mono >= self._due_mono and not awaits_up_after:
             self._hold = None
 
+    def _track_silence(self, context: EvaluationContext) -> None:
+        votes = context.votes
+        earlier, self._silent_since_mono = self._silent_since_mono, {}
+        for index in context.fallback_indexes:
+            check = votes.details.monitors.monitors[index]
+            is_silent = votes.states[index] == DOWN or check in earlier
+            if is_silent and not _gets_response(votes, index):
+                self._silent_since_mono[check] = earlier.get(check, context.now.mono)
 
-def _is_cut_off(
-    candidates: Sequence[AddressCandidate], health: BalancerHealth, context: EvaluationContext
-) -> bool:
-    votes = context.votes
-    monitors = votes.details.monitors.monitors
-    rtypes = {rtype_of(c.address) for c in candidates}
-    indexes = [i for i in context.fallback_indexes if rtype_of(monitors[i].host) in rtypes]
-    if DOWN not in (votes.states[index] for index in indexes):
-        return False
-    if any(_gets_response(votes, index) for index in indexes):
-        return False
-    return not any(_is_reachable(a, health, votes) for a in _entries(health, candidates))
+    def _is_cut_off(
+        self,
+        candidates: Sequence[AddressCandidate],
+        health: BalancerHealth,
+        context: EvaluationContext,
+    ) -> bool:
+        votes = context.votes
+        rtypes = {rtype_of(c.address) for c in candidates}
+        checks = {votes.details.monitors.monitors[i]: i for i in context.fallback_indexes}
+        checks = {check: i for check, i in checks.items() if rtype_of(check.host) in rtypes}
+        if any(_gets_response(votes, index) for index in checks.values()):
+            return False
+        worked_mono = max(c.last_healthy_mono for c in candidates) - _withdrawal_s(health)
+        silent_since = (self._silent_since_mono.get(check, -math.inf) for check in checks)
+        if not any(worked_mono < since_mono for since_mono in silent_since):
+            return False
+        return not any(_is_reachable(a, health, votes) for a in _entries(health, candidates))
 
 
 def _is_reachable(entry: MonitoredAddress, health: BalancerHealth, votes: VoteTally) -> bool:
@@ -123,6 +143,15 @@ def _entries(
 ) -> list[MonitoredAddress]:
     addresses = {c.address for c in candidates}
     return [entry for entry in health.addresses if entry.address in addresses]
+
+
+def _withdrawal_s(health: BalancerHealth) -> float:
+    """Return how long the name can stay healthy after the agents have lost their network."""
+    check_s = [
+        e.monitor.fall * (e.monitor.interval_s + e.monitor.timeout_s) for e in health.lb.endpoints
+    ]
+    address_s = (min(check_s[p] for p in entry.positions) for entry in health.addresses)
+    return max(address_s) + health.lb.policy.down_after_s + RECHECK_S
 
 
 def _recovery_s(lb: LoadBalancer) -> float:

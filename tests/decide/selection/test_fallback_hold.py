@@ -84,6 +84,20 @@ def test_slow_website_check_that_still_passes_does_not_show_a_working_network() 
     assert (published(sim), critical_kinds(sim)) == ((A,), {"all-down"})
 
 
+def test_fallback_that_a_firewall_has_always_hidden_replaces_servers_that_do_not_respond() -> None:
+    sim = start(A, B)
+    sim.fail({PAGE: TIMEOUT}, 60)
+    sim.fail({A: TIMEOUT, B: TIMEOUT, PAGE: TIMEOUT}, 6)
+    assert published(sim) == (PAGE,)
+
+
+def test_fallback_that_fails_just_before_the_servers_stays_out() -> None:
+    sim = start(A, B)
+    sim.fail({PAGE: TIMEOUT}, 4)
+    sim.fail({A: TIMEOUT, B: TIMEOUT, PAGE: TIMEOUT}, 60)
+    assert published(sim) == (A, B)
+
+
 def test_anchors_replace_the_check_of_the_fallback() -> None:
     sim = start(A, B, anchors=(Monitor("tcp", "192.0.2.53", 53),))
     assert PAGE not in {monitor.host for monitor in sim.settings.monitors.monitors}
