@@ -48,6 +48,8 @@ def _describe(lb: LoadBalancer, server_by_address: Mapping[str, str]) -> str:
         _list_servers(tier, server_by_address)
         for tier in group_by(members, lambda member: member.priority).values()
     )
+    if lb.standby_pool:
+        standbys.append(f"the endpoints of {lb.standby_pool}")
     parts = [
         f"check {' and '.join(_describe_checks(members, server_by_address))}",
         f"active {active}",

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from dnslb.cli.check.name_summary import describe_names
 from dnslb.decide.changes.config_digests import load_balancer_digests
 from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.merge_discovered_endpoints import Target
@@ -36,3 +37,10 @@ def test_inherited_endpoints_change_no_digest(loader: ConfigLoader, own: str, de
     before = settings(*earlier_lbs).with_discovery(found, {}).by_name[FRA]
     assert {(e.address, e.priority) for e in after.endpoints} == {(A, 0), (C, 1)}
     assert load_balancer_digests(after) == load_balancer_digests(before)
+
+
+def test_check_shows_the_default_pool_as_the_standby(loader: ConfigLoader) -> None:
+    text = f'[lb."{FRA}"]\nendpoints = ["{A}"]\n[lb."{IAD}"]\nendpoints = ["{C}"]\n{STEER}'
+    fra, iad = describe_names(loader.load(text).loadbalancers, {})
+    assert fra.endswith(f"; standby the endpoints of {IAD}")
+    assert iad.endswith("; no standby")
