@@ -126,6 +126,55 @@ def test_blocked_failover_still_pages(rig) -> None:
     assert {"failover-blocked", "zone-error"} <= urgent_kinds(rig.sim)
 
 
+def restart(rig: NotifyingController) -> None:
+    """Replace the process with one that has no votes yet."""
+    old = rig.sim
+    rig.sim = ControllerSim(old.settings, records=old.records, state=old.state, now=old.now).start()
+    rig.log = IncidentLog(rig.log.incidents, rig.sim.now)
+    rig.sim.vote_all("unknown")
+
+
+def restart_during_downtime(ceiling: str, addresses=IPS, *, failed=IPS) -> NotifyingController:
+    alerts = "warning" if ceiling == "warning" else "critical"
+    rig = NotifyingController(replace(website(SHOP, 81, addresses), alerts=alerts))
+    if ceiling == "info":
+        start_maintenance(rig.sim, 900)
+    for address in failed:
+        rig.sim.vote_all({address: "down"})
+        rig.collect_incidents(3)
+    rig.collect_incidents(100)
+    restart(rig)
+    return rig
+
+
+@pytest.mark.parametrize("ceiling", ["info", "warning"])
+@pytest.mark.parametrize("addresses", [IPS, (*IPS, "[2001:db8::1]")])
+def test_capped_name_that_is_down_does_not_page_before_its_first_check(ceiling, addresses):
+    rig = restart_during_downtime(ceiling, addresses)
+    assert rig.collect_incidents(55) == []
+    assert "failover-blocked" not in rig.sim.alert_kinds()
+    rig.sim.vote_all("up")
+    rig.sim.vote_all(votes(81, "down"))
+    rig.collect_incidents(100)
+    assert "critical" not in {incident.severity for incident in rig.log.incidents}
+
+
+@pytest.mark.parametrize("ceiling", ["info", "warning"])
+def test_capped_name_that_is_never_checked_again_pages(ceiling):
+    rig = restart_during_downtime(ceiling)
+    assert f"firing failover blocked ({SHOP})" in rig.collect_incidents(75)
+
+
+def test_blocked_failover_keeps_its_deadline_through_a_restart(rig) -> None:
+    start_maintenance(rig.sim, 600)
+    rig.sim.holds_writes = True
+    rig.sim.vote_all(votes(81, "down", IPS[:1]))
+    rig.collect_incidents(20)
+    restart(rig)
+    rig.sim.holds_writes = True
+    assert f"firing failover blocked ({SHOP})" in rig.collect_incidents(45)
+
+
 def test_cname_that_depends_on_the_name_still_pages() -> None:
     target = f"{SHOP}."
     endpoint = cname_endpoint(BLOG, EndpointSpec(Monitor("tcp", target, 80), target), target)

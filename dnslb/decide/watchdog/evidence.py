@@ -64,6 +64,11 @@ class WatchedName:
         """Whether `all-down` is firing, which is the critical alert for a name in that state."""
         return self.balancer.view is not None and self.balancer.view.state == "down"
 
+    @property
+    def is_capped(self) -> bool:
+        """Whether its own downtime pages nobody, as during its maintenance."""
+        return self.balancer.view is not None and self.balancer.view.is_capped
+
     def end_of_down_after(self, address: str, deadline: WithdrawalDeadline) -> float:
         """Return when `down-after` would end without stalls, anchors and unknown health."""
         clock = self.clocks.get(address)
