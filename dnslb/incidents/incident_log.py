@@ -42,6 +42,7 @@ from dnslb.incidents.notification import Notification
 from dnslb.incidents.problems import SERVER_EVIDENCE, Problem, digest, fires
 from dnslb.incidents.receipts import SOLE_RECIPIENT, Receipts, Recipient
 from dnslb.incidents.recovery import RESOLVE_S, STARTUP_GRACE_S, IsUnknown, RecoveryTimers
+from dnslb.incidents.resolution import has_recovered_for_now
 from dnslb.incidents.website_results import NO_RESULTS, WebsiteResults
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident, IncidentAlert, ReturnedAlert
@@ -463,10 +464,17 @@ class IncidentLog:
         if group.incident.severity == "critical":
             group.relapses.released_names.update(self._results.planned_outages)
         keys = [key for key in group.members if self._is_ended_by_maintenance(key)]
+        if not keys:
+            return
+        severity = group.incident.severity
+        views = ((key, self._results.in_maintenance(key.name)) for key in group.decisive_keys)
+        has_recovered = all(
+            view and has_recovered_for_now(view, key.kind, severity) for key, view in views
+        )
         for key in keys:
             del self._group_by_key.pop(key).members[key]
             self._timers.forget(key)
-        if keys and not group.decisive_keys and not group.incident.ended_wall:
+        if not (has_recovered or group.decisive_keys or group.incident.ended_wall):
             group.update(is_closed_by_maintenance=True)
 
     def _is_ended_by_maintenance(self, key: AlertKey) -> bool:
@@ -475,7 +483,7 @@ class IncidentLog:
         if key.kind == Kind.FAILOVER_BLOCKED:
             # It fires briefly after a restart. A name that is down has nothing to fail over to.
             return key.name in self._results.planned_outages
-        return key.kind in _ENDED_BY_MAINTENANCE and self._results.is_in_maintenance(key.name)
+        return key.kind in _ENDED_BY_MAINTENANCE and bool(self._results.in_maintenance(key.name))
 
     def _release_relapses(self, group: AlertGroup, now: Now) -> None:
         """Take the names that have failed again by themselves out of a page, so that they page."""

@@ -14,7 +14,7 @@ from dnslb.api.text import endpoint_name
 from dnslb.incidents.problems import lacks_quorum
 from dnslb.model.balancers.discovered_names import is_covered
 from dnslb.model.views.recurrence import STABLE_AFTER_S
-from dnslb.model.views.status import MORE, ControllerStatus, LoadBalancerView
+from dnslb.model.views.status import MORE, ControllerStatus, LoadBalancerView, Severity
 
 type GetClusterReason = Callable[[str, str], str]
 """Returns why the cluster cannot evaluate the alert with a kind and subject, or "" if it can."""
@@ -62,6 +62,13 @@ def may_serve_failure(view: LoadBalancerView, failed_addresses: Iterable[str]) -
     """Return whether one of an alert's failed addresses is still down, and may be in DNS."""
     addresses = {*view.down_since, *view.removed_down_since}.intersection(failed_addresses)
     return bool(addresses if view.published is None else addresses.intersection(view.published))
+
+
+def has_recovered_for_now(view: LoadBalancerView, kind: str, severity: Severity) -> bool:
+    """Return whether a name is free of the failure of an alert that its maintenance has ended."""
+    if kind in (Kind.ALL_DOWN, Kind.UNSTABLE) and severity == "critical":
+        return view.state in ("healthy", "degraded") and not view.has_outage
+    return view.state == "healthy"
 
 
 def _unchecked(obstacle: str) -> str:

@@ -66,8 +66,10 @@ class WebsiteResults:
             labels[_SERVERS_SHOWN_MAX:] = [plural(omitted_count, "other server")]
         return join_words(labels)
 
-    def is_in_maintenance(self, name: str) -> bool:
-        return name in self._views and self._views[name].maintenance is not None
+    def in_maintenance(self, name: str) -> LoadBalancerView | None:
+        """Return a name's view if it is in maintenance."""
+        view = self._views.get(name)
+        return view if view is not None and view.maintenance else None
 
     @cached_property
     def planned_outages(self) -> frozenset[str]:

@@ -7,7 +7,8 @@ only the alerts about that receiver's own names. That *part* has a life of its o
 2. It is sent again when that severity rises. A critical part is sent again as worsened when it
    first affects clients, and when it first has a name that is down.
 3. It resolves when its alerts of that severity have left the incident, even if others keep the
-   incident open. If one returns, the part opens again.
+   incident open. If one returns, the part opens again. The resolution has an end only if all of
+   them have ended, also those that left earlier, as when their name was relabelled.
 
 Each part records its own deliveries, in `Incident.matches`. A receiver with ``match`` therefore
 never counts as the delivery of a page, and neither its failure nor its arrival repeats a message
@@ -21,7 +22,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 
 from dnslb.api.alert_key import AlertKey
-from dnslb.api.alert_kinds import Kind
+from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.text import plural
 from dnslb.incidents.display import stored_alert, summary_of
 from dnslb.incidents.labels import label_of
@@ -31,6 +32,7 @@ from dnslb.incidents.notification import Notification, firing_notes
 from dnslb.incidents.problems import Problem, fires
 from dnslb.incidents.receipts import Receipts, Recipient
 from dnslb.incidents.recovery import RecoveryTimers
+from dnslb.incidents.resolution import has_recovered_for_now
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import Incident, IncidentAlert, IncidentPart
 from dnslb.model.views.status import SEVERITIES, Severity, StatusAlert
@@ -85,6 +87,8 @@ class _Part:
     """The incident as the receivers of the match know it."""
     alerts: dict[AlertKey, Severity]
     """The alerts that keep it open; `Incident.problems` has only the first few."""
+    departed_keys: Sequence[AlertKey] = ()
+    """The alerts that have left it without having recovered."""
     firing: Sequence[_OwnProblem] = ()
     """The worst comes first."""
     receipts: Receipts = field(default_factory=Receipts)
@@ -166,7 +170,8 @@ class MatchedParts:
                 affects_clients=incident.affects_clients or old.affects_clients,
                 has_worsened=bool(old.problems) or old.has_worsened,
             )
-        self._parts[match] = _Part(incident, part.alerts)
+        departed_keys = part.departed_keys if old.problems else ()
+        self._parts[match] = _Part(incident, part.alerts, departed_keys)
 
     def _describe(self, incident_id: str, firing: Sequence[_OwnProblem], now: Now) -> Incident:
         """Return a new part with these alerts, whose first message is due."""
@@ -197,17 +202,45 @@ class MatchedParts:
         if not keys and facts.is_detecting and facts.members:
             return
         part.alerts = dict.fromkeys(keys, severity)
+        left_keys = {*part.departed_keys, *old_keys}.difference(part.alerts)
+        part.departed_keys = [k for k in left_keys if not self._has_recovered(k, severity, facts)]
         ended_wall = 0.0
         if not own_keys:
-            ended_wall = part.incident.ended_wall or _ended_wall(keys or old_keys, facts, now)
+            ended_wall = part.incident.ended_wall or self._ended_wall(part, old_keys, facts, now)
         problems = tuple(IncidentAlert(*key, severity) for key in keys[:_STORED_ALERTS_MAX])
         part.incident = replace(part.incident, problems=problems, ended_wall=ended_wall)
+
+    def _has_recovered(self, key: AlertKey, severity: Severity, facts: IncidentFacts) -> bool:
+        if (timer := facts.timers.get(key)) is not None:
+            return timer.has_recovered
+        view = self._audiences.views.get(key.name)  # Maintenance has dropped its timer.
+        return view is not None and has_recovered_for_now(view, key.kind, severity)
+
+    @staticmethod
+    def _ended_wall(
+        part: _Part, old_keys: Sequence[AlertKey], facts: IncidentFacts, now: Now
+    ) -> float:
+        """Return when the last of a part's alerts ended; 0 if one may still be true."""
+        keys = [*(part.alerts or old_keys), *part.departed_keys]
+        ended_monos = []
+        for key in keys:
+            timer = facts.timers.get(key)
+            if timer is not None and timer.has_ended(now.mono):
+                ended_monos.append(timer.gone_from_mono)
+            elif timer is None and key not in part.departed_keys:
+                ended_monos.append(now.mono)  # Its name is healthy as its maintenance starts.
+            else:
+                return 0.0
+        return now.wall - (now.mono - max(ended_monos)) if ended_monos else 0.0
 
     def _keeps_open(
         self, key: AlertKey, severity: Severity, match: str, facts: IncidentFacts
     ) -> bool:
         """Return whether an alert that a part has reported still belongs to it."""
         if not fires(facts.problems, key, severity):
+            is_name = key.name in self._audiences.views and entry_of(key.kind).scope == "name"
+            if is_name and match not in self._audiences.matches_of(key.name):
+                return False
             return facts.members.get(key) in (severity, "critical")
         names = facts.problems[key].names
         if not any(match in self._audiences.matches_of(name) for name in names):
@@ -313,12 +346,3 @@ def _stage(incident: Incident, message: Notification | None = None) -> tuple[str
     """Return what tells a part's firing messages apart."""
     severity = "critical" if message and message.is_late_page else incident.severity
     return severity, incident.title, incident.has_worsened
-
-
-def _ended_wall(keys: Sequence[AlertKey], facts: IncidentFacts, now: Now) -> float:
-    """Return when the last of these alerts ended; 0 if one may still be true."""
-    timers = [facts.timers.get(key) for key in keys]
-    ended_monos = [timer.gone_from_mono for timer in timers if timer and timer.has_ended(now.mono)]
-    if not keys or len(ended_monos) < len(keys):
-        return 0.0
-    return now.wall - (now.mono - max(ended_monos))

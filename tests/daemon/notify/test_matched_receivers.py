@@ -261,6 +261,32 @@ async def test_relabelled_name_moves_to_its_new_receiver_without_a_recovery(auto
     assert_nothing_foreign(leader)
 
 
+async def test_recovery_of_one_name_is_no_end_for_another_that_was_relabelled(autojump_clock):
+    own_rival = website(RIVAL, "acme", WEB2)
+    installation = Installation(shop(WEB1), own_rival)
+    async with installation.member() as leader:
+        installation.vote("down", WEB1, WEB2)
+        await installation.wait(60)
+        installation.vote("up", WEB2)
+        await installation.wait(10)
+        installation.sim.feed(SettingsChanged(settings(website(SHOP, "globex", WEB1), own_rival)))
+        await installation.wait(90)
+    assert received(leader, "acme") == [PAGE, RESOLUTION]
+    assert payloads(leader, "acme")[-1]["ended"] is None
+
+
+async def test_relabelled_name_does_not_end_with_an_alert_of_an_earlier_stage(autojump_clock):
+    installation = Installation(shop(WEB1))
+    async with installation.member() as leader:
+        for vote, seconds in (("down", 60), ("unknown", 30), ("up", 7), ("down", 20)):
+            installation.vote(vote, WEB1)
+            await installation.wait(seconds)
+        installation.sim.feed(SettingsChanged(settings(website(SHOP, "globex", WEB1))))
+        await installation.wait(5)
+    assert received(leader, "acme") == [PAGE, RESOLUTION]
+    assert payloads(leader, "acme")[-1]["ended"] is None
+
+
 @pytest.mark.parametrize("recovers_first", [False, True])
 async def test_next_leader_repeats_only_what_a_match_lacks(autojump_clock, recovers_first):
     installation = Installation(shop(WEB1), rival(WEB1))
@@ -392,3 +418,45 @@ async def test_customer_learns_that_its_part_of_a_page_ended_for_maintenance(aut
         await installation.wait(60)
         assert received(leader, "acme") == [PAGE, RESOLUTION, PAGE]
         assert received(leader, "ops") == [PAGE, PAGE]
+
+
+async def test_unstable_name_that_is_healthy_at_its_maintenance_has_recovered(autojump_clock):
+    installation = Installation(shop(WEB1, WEB2))
+    async with installation.member() as leader:
+        for down_s in (40, 15, 15, 15):
+            installation.vote("down", WEB1, WEB2)
+            await installation.wait(down_s)
+            installation.vote("up", WEB1, WEB2)
+            await installation.wait(15)
+        await installation.wait(85)
+        assert "unstable" in installation.sim.alert_kinds()
+        assert RESOLUTION not in received(leader, "acme")
+        start_maintenance(installation, 100)
+        await installation.wait(5)
+    for receiver in ("ops", "acme"):
+        (text,) = (
+            payload["text"]
+            for payload in payloads(leader, receiver)
+            if (payload["state"], payload["severity"]) == ("resolved", "critical")
+        )
+        assert "; lasted " in text
+        assert "not recovered" not in text
+        assert "does not confirm" not in text
+
+
+async def test_acknowledgement_does_not_delay_the_page_of_a_name_that_joins(autojump_clock):
+    late_shop = website(SHOP, "acme", f"tcp://{WEB1}:81")
+    config = replace(CONFIG, remind_every_s=60.0)
+    installation = Installation(late_shop, rival(WEB1), config=config)
+    sim = installation.sim
+    async with installation.member() as leader:
+        installation.vote("down", f"tcp://{WEB1}:80")
+        await installation.wait(35)
+        (page,) = payloads(leader, "ops")
+        assert sim.command("ack", page["id"], expires_wall=sim.now.wall + 3600).ok
+        installation.vote("down", WEB1)
+        await installation.wait(3)
+        assert received(leader, "acme") == [PAGE]
+        await installation.wait(70)
+    assert received(leader, "acme") == [PAGE, PAGE]
+    assert received(leader, "globex") == [PAGE]
