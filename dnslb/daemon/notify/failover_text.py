@@ -53,6 +53,21 @@ def name_lines(moves: Sequence[Move], status: ControllerStatus) -> list[str]:
     return lines
 
 
+def last_resort_lines(moves: Sequence[Move], status: ControllerStatus) -> list[str]:
+    """Return the line that follows a list of DNS changes if an outage has undone some of them."""
+    undone = [m for m in moves if m.kind == "withdrawn" and is_last_resort(m, status)]
+    if not undone:
+        return []
+    addresses = join_limited(sorted({move.address for move in undone}), 3)
+    return [f"outage of {join_limited(_names(undone), 5)}: added {addresses} back as a last resort"]
+
+
+def maintenance_lines(moves: Sequence[Move], status: ControllerStatus) -> list[str]:
+    """Return the line that lists the names whose failures may be planned."""
+    names = [name for name in _names(moves) if status.loadbalancers[name].maintenance]
+    return [f"in maintenance: {join_limited(names, 5)}"] if names else []
+
+
 def failure_verb(failures: Sequence[Move]) -> str:
     """Return "failed", worded so that the withdrawal of a last resort is no new failure."""
     return "failed earlier" if all(move.was_last_resort for move in failures) else "failed"
@@ -104,17 +119,17 @@ def describe_names(names: Collection[str]) -> str:
     return min(names) if len(names) == 1 else plural(len(names), "name", grouped=True)
 
 
+def is_last_resort(failure: Move, status: ControllerStatus) -> bool:
+    """Return whether a failed address is in DNS again, because its name has no better one."""
+    view = status.loadbalancers[failure.name]
+    is_needed = view.state == "down" or failure.address in view.kept_ipv4
+    return is_needed and failure.address in (view.published or ())
+
+
 def _describe_outcome(withdrawals: Sequence[Move], status: ControllerStatus, absence: str) -> str:
     """Say where the addresses are now, because a name that has gone down may take them back."""
-    withdrawn = []
-    kept = []
-    for move in withdrawals:
-        view = status.loadbalancers[move.name]
-        is_last_resort = view.state == "down" or move.address in view.kept_ipv4
-        if is_last_resort and move.address in (view.published or ()):
-            kept.append(move)
-        else:
-            withdrawn.append(move)
+    kept = [move for move in withdrawals if is_last_resort(move, status)]
+    withdrawn = [move for move in withdrawals if not is_last_resort(move, status)]
     clauses = []
     if withdrawn:
         clauses.append(f"{absence} {describe_names(_names(withdrawn))}")
