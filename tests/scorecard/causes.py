@@ -37,8 +37,4 @@ CAUSES = {
         "A name's last IPv6 address is withdrawn 15 s later than others, which is too late for "
         "dual-stack clients if it hangs. IPv6-only clients then lose the name."
     ),
-    "clear-unchecked": (
-        "`clear` publishes a broken website that it had no time to check. The next drain applies "
-        "at once, so the website is down until its check stops the loop."
-    ),
 }

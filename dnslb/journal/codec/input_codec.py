@@ -35,6 +35,7 @@ from dnslb.decide.events_and_actions import (
     ReportArrived,
     SettingsChanged,
     StateLoaded,
+    UncheckedNamesChanged,
     WriteEnded,
     ZoneLookupEnded,
     ZoneRead,
@@ -187,6 +188,7 @@ _PLAIN_EVENT_TYPES: Mapping[str, type[Any]] = {
     "lease": LeaseChanged,
     "marker": MarkerRead,
     "stalled": LoopStalled,
+    "unchecked": UncheckedNamesChanged,
 }
 """The event classes that are stored without conversion, by their name in the journal."""
 _NAME_BY_EVENT_TYPE = {event_type: name for name, event_type in _PLAIN_EVENT_TYPES.items()}
@@ -408,8 +410,8 @@ class EventEncoder:
         """Yield the events that describe the current state, for repeating at the start of a new
         file.
 
-        These are the latest settings, lease, member comparison, stored state and agent reports, and
-        any name server responses that differ from what was written.
+        These are the latest settings, lease, member comparison, stored state and agent reports, any
+        unchecked names, and any name server responses that differ from what was written.
         """
         yield from self._last_events.values()
 
@@ -422,8 +424,8 @@ class EventEncoder:
                 self._last_events["lease"] = event, now
                 if lease is None:
                     self._forget_propagation_results()
-            case MemberConfigsCompared():
-                self._last_events["members"] = event, now
+            case MemberConfigsCompared() | UncheckedNamesChanged():
+                self._last_events[_NAME_BY_EVENT_TYPE[type(event)]] = event, now
             case StateLoaded():
                 self._last_events["state"] = event, now
             case Committed(_, state):

@@ -18,7 +18,12 @@ from dnslb.daemon.commands.submit import DaemonOperations
 from dnslb.daemon.commands.unchecked.unchecked_names import UncheckedNames
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.daemon.reported_passes import ReportedPasses
-from dnslb.decide.events_and_actions import CommandReceived, ReportArrived, SettingsChanged
+from dnslb.decide.events_and_actions import (
+    CommandReceived,
+    ReportArrived,
+    SettingsChanged,
+    UncheckedNamesChanged,
+)
 from dnslb.errors import StoreError
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer, cname_endpoint
 from dnslb.model.checks.check_failure_reason import Reason
@@ -49,7 +54,7 @@ def no_unchecked_names(passes: ReportedPasses | None = None) -> UncheckedNames:
     """Return a tracker that ignores the names of a clear, for tests without a store."""
     status = Watchable(make_status().awaiting(1))
     passes = passes or ReportedPasses()
-    return UncheckedNames(status, FakeClock(), passes, pytest.fail, Mock(), lambda: False)
+    return UncheckedNames(status, FakeClock(), passes, pytest.fail, Mock(), lambda: False, Mock())
 
 
 def site(label: str, *addresses: str, **policy: Any) -> LoadBalancer:
@@ -129,7 +134,13 @@ class DeployRig:
                 self.owners, CnameTargets(self._look_up), CnameSiteChecks(self._run_check)
             ),
             unchecked=UncheckedNames(
-                self.status, self._clock, self._passes, self._request, self, lambda: self.is_leader
+                self.status,
+                self._clock,
+                self._passes,
+                self._request,
+                self,
+                lambda: self.is_leader,
+                self._feed,
             ),
         )
         self.operations.observe_state(self.sim.state)
@@ -204,6 +215,11 @@ class DeployRig:
             self.sim.state = self.sim.state.apply(change)
         self.operations.unchecked.use_stored(self.sim.state)
         return self.sim.state
+
+    def _feed(self, event: UncheckedNamesChanged) -> None:
+        self.sim.now = self._clock.now()
+        self.sim.feed(event)
+        self.report()
 
     def _submit(self, event: CommandReceived) -> None:
         self.sim.now = self._clock.now()

@@ -51,6 +51,7 @@ EVENTS = (
     events_and_actions.SettingsChanged(SETTINGS),
     events_and_actions.EndpointsDiscovered(Discovered(endpoints=DISCOVERED_TARGETS)),
     events_and_actions.MemberConfigsCompared("digest"),
+    events_and_actions.UncheckedNamesChanged({"192.0.2.1": ("www.example.org",)}),
     events_and_actions.ReportArrived(
         Report("a1", SETTINGS.monitors, bytes((UP, DOWN)), 1.0, 2.0, decode_reasons({1: "no"})),
         is_followed=True,

@@ -11,17 +11,17 @@ from typing import NamedTuple
 import trio
 
 from dnslb.api.text import join_limited, plural
+from dnslb.daemon.commands.routes.affected_records import is_in_lb_scope
 from dnslb.daemon.commands.unchecked.vote_delays import (
     FRESH_INTERVAL_S,
     VOTES_WAIT_S,
     hang_detection_s,
 )
+from dnslb.daemon.commands.unchecked.withheld_names import is_rare_website_check
 from dnslb.daemon.reported_passes import ReportedPasses
-from dnslb.errors import InvalidValue
 from dnslb.model.balancers.auto_checks import WEBSITE_REQUESTS_PER_S, needs_turns
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_by
-from dnslb.model.names import parse_qualified_name, plain_name
 from dnslb.model.operator_commands import Command
 from dnslb.model.views.status import ControllerStatus, EndpointView
 from dnslb.model.votes.health import DOWN, UNKNOWN
@@ -86,6 +86,7 @@ class ClearEvidence:
         self._limit_s = limit_s
         self.since_mono = clock.now().mono
         """When the latest sample began. Earlier passes say nothing about the server now."""
+        self._targets: list[_Target] = []
         self.returning: list[tuple[str, str]] = []
         """The names and addresses that the clear would publish, at once or when they recover."""
 
@@ -96,7 +97,7 @@ class ClearEvidence:
         """
         problem = f"its checks did not finish within {round(self._limit_s, 1):g} s"
         with trio.move_on_after(self._limit_s):
-            targets = await self._select(selector)
+            targets = self._targets = await self._select(selector)
             # A name that fails during the refresh must still count against the first sample.
             returning = set(await self._returning(targets))
             refreshed = await self._refresh(targets)
@@ -122,6 +123,11 @@ class ClearEvidence:
             return None
         return problem
 
+    def unchecked_websites(self) -> list[tuple[str, str]]:
+        """Return the selected names and addresses whose rare website check has yet to pass."""
+        websites = (t for t in self._targets if any(map(is_rare_website_check, t.monitors)))
+        return [target.key for target in websites if not self._has_passed(target)]
+
     def _is_down(self, target: _Target) -> bool:
         lb_view = self._status.value.loadbalancers.get(target.name)
         return lb_view is not None and target.address in lb_view.failing_since
@@ -129,7 +135,7 @@ class ClearEvidence:
     async def _select(self, selector: str) -> list[_Target]:
         targets = []
         for name, lb_view in list(self._status.value.loadbalancers.items()):
-            if not _is_in_scope(name, self._command.lb):
+            if not is_in_lb_scope(name, self._command.lb):
                 continue
             selected = {v.endpoint.address for v in lb_view.endpoints if _matches(v, selector)}
             for address in sorted(selected):
@@ -280,17 +286,6 @@ def _turns_s(monitors: Iterable[Monitor]) -> float:
     """Return how long the last of these checks waits for the request budget of its address."""
     counts = Counter(monitor.host for monitor in monitors if needs_turns(monitor))
     return (max(counts.values(), default=1) - 1) / WEBSITE_REQUESTS_PER_S
-
-
-def _is_in_scope(name: str, lb: str | None) -> bool:
-    """Return whether ``--lb`` includes a name. Either of them may lack the provider's suffix."""
-    if lb is None:
-        return True
-    try:
-        typed_name = parse_qualified_name(lb)
-    except InvalidValue:
-        return False  # The controller refuses the command, and gives the reason.
-    return typed_name in (name, plain_name(name)) or plain_name(typed_name) == name
 
 
 def _matches(view: EndpointView, selector: str) -> bool:

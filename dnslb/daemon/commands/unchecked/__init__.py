@@ -1,9 +1,10 @@
 """Checks a cleared server in each of its names, however long that takes (`drains.md` 8.8).
 
-``clear`` publishes a server after a sample, so its other names are up only by results from before
-the maintenance, or because they followed the server. They are *unchecked* until an agent reports a
-pass of their own. ``clear --wait`` waits for them as long as it may, and another server is not safe
-to stop while any are left.
+``clear`` ends a drain after a sample, so the server's other names are up only by results from
+before the maintenance, or because they followed the server. They are *unchecked* until an agent
+reports a pass of their own. The server returns to each website only then (`withheld_names`).
+``clear --wait`` waits for them as long as it may. ``drain --wait`` of another server lets them
+finish first (`before_drain`), and that server is not safe to stop while any are left.
 
 - An unchecked name that is voted down is requested once, before the others. No command waits for
   it.

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from dnslb.daemon.commands.unchecked.vote_delays import hang_detection_s, silence_s
+from dnslb.daemon.commands.unchecked.withheld_names import is_rare_website_check
 from dnslb.daemon.reported_passes import ReportedPasses
 from dnslb.model.balancers.auto_checks import first_checks_per_s
 from dnslb.model.checks.monitor import Monitor
@@ -30,6 +31,8 @@ class Entry:
     """A pass counts if its check started at this time or later."""
     is_failing: bool
     """Whether it was voted down at the last review."""
+    is_withheld: bool
+    """Whether the address returns to the name only once it has passed."""
     requested_mono: float = -math.inf
     awaited_mono: float = math.inf
     """When it was first requested while it was not voted down."""
@@ -47,7 +50,9 @@ class Backlog:
         self._progress_mono = -math.inf
 
     def add(self, lb: LoadBalancerView, since_mono: float) -> None:
-        self.entries[lb.name] = Entry(since_mono, self.address in lb.failing_since)
+        monitors = (e.monitor for e in lb.config.endpoints if e.address == self.address)
+        is_withheld = any(map(is_rare_website_check, monitors))
+        self.entries[lb.name] = Entry(since_mono, self.address in lb.failing_since, is_withheld)
 
     def review(self, status: ControllerStatus, now_mono: float) -> list[LoadBalancerView]:
         """Drop the names that are checked or removed, and return those that have begun to fail."""

@@ -10,8 +10,10 @@ import trio
 from dnslb.daemon.commands.routes.affected_records import Record
 from dnslb.daemon.commands.unchecked.backlog import Backlog
 from dnslb.daemon.commands.unchecked.name_ranges import is_in_ranges, to_ranges
+from dnslb.daemon.commands.unchecked.withheld_names import WithheldNames
 from dnslb.daemon.reported_passes import ReportedPasses
 from dnslb.daemon.stored_table import Store, StoredTable
+from dnslb.decide.events_and_actions import UncheckedNamesChanged
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_pairs
 from dnslb.model.state.stored_state import State
@@ -48,8 +50,10 @@ class UncheckedNames:
         request_passes: Callable[[Sequence[Monitor]], None],
         store: Store,
         may_store: Callable[[], bool],
+        post_event: Callable[[UncheckedNamesChanged], None],
     ) -> None:
         self.passes = passes
+        self.withheld = WithheldNames(post_event)
         self._status = status
         self._clock = clock
         self._request_passes = request_passes
@@ -149,7 +153,9 @@ class UncheckedNames:
             while True:
                 revision = self._status.revision
                 self._has_work = trio.Event()
-                if not (self._backlogs or self._unread_rows or self._table.rows):
+                if not (
+                    self._backlogs or self._unread_rows or self._table.rows or self.withheld.pairs
+                ):
                     await self._has_work.wait()
                 is_busy = self._step()
                 await trio.sleep(STEP_S)
@@ -175,8 +181,11 @@ class UncheckedNames:
             self._request_passes(monitors)
         if self._may_store():
             self._save_if_due(status, now_mono)
-        entries = (entry for b in self._backlogs.values() for entry in b.entries.values())
-        return bool(monitors) or not all(entry.is_failing for entry in entries)
+        entries = {(n, a): e for a, b in self._backlogs.items() for n, e in b.entries.items()}
+        is_any_awaited = not all(entry.is_failing for entry in entries.values())
+        websites = frozenset(pair for pair, entry in entries.items() if entry.is_withheld)
+        self.withheld.update(websites, now_mono, is_urgent=not is_any_awaited)
+        return bool(monitors) or is_any_awaited
 
     def _compare_with_other_servers(self, lbs: Iterable[LoadBalancerView], now_mono: float) -> None:
         """Check failed names on their other addresses, whose next check can be minutes away.

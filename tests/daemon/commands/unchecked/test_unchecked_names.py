@@ -12,6 +12,7 @@ from dnslb.daemon.commands.clear_verdict import clear_evidence
 from dnslb.daemon.commands.unchecked.backlog import PATIENCE_S
 from dnslb.daemon.commands.unchecked.name_ranges import is_in_ranges
 from dnslb.daemon.commands.unchecked.unchecked_names import RETRY_S, SAVE_INTERVAL_S
+from dnslb.errors import CommandRefused
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.records import RRsetKey
 from tests.daemon.commands.deploy_rig import WEB1, WEB2, DeployRig, leader, site
@@ -54,7 +55,7 @@ def requested_labels(rig: DeployRig) -> list[str]:
 
 
 @pytest.mark.parametrize("wait", [False, True])
-async def test_drain_applies_at_once_but_waits_for_the_unchecked_names(
+async def test_earlier_drain_is_safe_only_after_the_unchecked_names(
     autojump_clock: MockClock, wait: bool
 ) -> None:
     async def drain() -> None:
@@ -65,6 +66,7 @@ async def test_drain_applies_at_once_but_waits_for_the_unchecked_names(
     async with drained_web1() as rig:
         assert (await rig.run("clear", "web1", 10.0, wait=wait)).ok
         assert LAST in stored_labels(rig)
+        assert (await rig.run("drain", "web2", wait=False)).ok
         async with trio.open_nursery() as nursery:
             nursery.start_soon(drain)
             await trio.sleep(20)
@@ -86,6 +88,7 @@ async def test_drain_fails_once_a_website_works_only_on_the_drained_server(
     async with drained_web1() as rig:
         rig.broken.add((label, WEB1))
         assert (await rig.run("clear", "web1", 10.0)).ok
+        assert (await rig.run("drain", "web2", wait=False)).ok
         reply = await rig.run("drain", "web2", 600.0)
         assert not reply.ok
         assert f"needed to end the outage of {label}.example.org" in reply.sentences[1]
@@ -147,7 +150,8 @@ async def test_website_that_follows_its_recovered_server_is_still_unchecked(
         rig.broken.clear()
         await rig.fail(LAST)
         rig.broken.add((LAST, WEB1))
-        assert not (await rig.run("drain", "web2", 600.0)).ok
+        with pytest.raises(CommandRefused, match=f"leave {LAST}.example.org with no healthy"):
+            await rig.run("drain", "web2", 600.0)
 
 
 async def test_next_leader_continues_with_the_stored_names(autojump_clock: MockClock) -> None:
@@ -235,6 +239,7 @@ async def test_drain_that_has_waited_long_for_checks_queries_the_name_servers_ag
 
     async with drained_web1() as rig:
         assert (await rig.run("clear", "web1", 10.0, wait=False)).ok
+        assert (await rig.run("drain", "web2", wait=False)).ok
         async with trio.open_nursery() as nursery:
             nursery.start_soon(restore_old_zone_after_ttl)
             reply = await rig.run("drain", "web2", 120.0)
