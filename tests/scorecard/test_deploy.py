@@ -6,7 +6,7 @@ import pytest
 
 from tests.repository import ROOT
 from tests.scorecard.case import parse_case
-from tests.scorecard.deploy import FLAGS_BY_COMMAND
+from tests.scorecard.deploy import FLAGS_BY_COMMAND, JOB_FLAGS
 from tests.scorecard.judge import judge
 from tests.scorecard.observation import Deploy, Message, Observation, Step, Write
 from tests.scorecard.world import Change
@@ -101,4 +101,5 @@ def test_clients_are_judged_by_what_the_release_did(returned_at, faults):
 
 def test_loop_has_the_commands_of_the_manual():
     page = (ROOT / "docs/guides/servers.md").read_text()
+    page = page.replace("--reason $run", JOB_FLAGS)
     assert dict(re.findall(r"dnslbctl (\w+) \$server (.+)", page)) == FLAGS_BY_COMMAND
