@@ -1,16 +1,17 @@
 """Reduces alerts and incidents to the series on which Prometheus pages."""
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.alert_titles import alert_title, display_subject, outage_subject
 from dnslb.api.codec import to_time
 from dnslb.api.text import plural
+from dnslb.control.metrics.alert_text import STATUS_STEP, public_summary, public_text
 from dnslb.incidents.labels import label_of
 from dnslb.model.checks.check_secrets import without_digests
 from dnslb.model.state.notified_incidents import Incident
-from dnslb.model.views.status import MORE, SEVERITIES, StatusAlert
+from dnslb.model.views.status import MORE, SEVERITIES, LoadBalancerView, StatusAlert
 
 INCIDENT_LABELS = ("id", "scope", "severity", "kind", "title", "subject", "cause")
 UPDATE_LABELS = ("id", "headline", "cause", "impact")
@@ -49,7 +50,7 @@ def incident_series(incidents: Iterable[tuple[str, Incident]]) -> dict[tuple[str
     for scope, incident in _exported(incidents):
         title = alert_title(incident.kind, incident.severity)
         identity = (incident.kind, title, incident.subject or "dnslb")
-        cause = _shorten(incident.summary)
+        cause = _shorten(public_summary(incident))
         labels = _label_values(incident.id, scope, incident.severity, *identity, cause)
         series[labels] = len(incident.problems)
     return series
@@ -64,29 +65,33 @@ def update_series(
     incidents: Iterable[tuple[str, Incident]],
     get_current_alerts: GetCurrentAlerts,
     get_impact: Callable[[], str],
+    views: Mapping[str, LoadBalancerView],
 ) -> dict[tuple[str, ...], int]:
     """Return a series with the `UPDATE_LABELS` of each incident that this instance tracks."""
     series: dict[tuple[str, ...], int] = {}
     for _, incident in _exported(incidents):
         if (alerts := get_current_alerts(incident.id)) is not None:
             impact = _shorten(get_impact()) if incident.has_worsened and alerts else ""
-            series[_label_values(incident.id, *_describe_now(incident, alerts), impact)] = 1
+            series[_label_values(incident.id, *_describe_now(incident, alerts, views), impact)] = 1
     return series
 
 
-def _describe_now(incident: Incident, alerts: Sequence[StatusAlert]) -> tuple[str, str]:
+def _describe_now(
+    incident: Incident, alerts: Sequence[StatusAlert], views: Mapping[str, LoadBalancerView]
+) -> tuple[str, str]:
     """Return an incident's headline, which is "" while its title is true, and its cause."""
     if alerts:
         alert = alerts[0]
         label = label_of(alert)
+        sentence, step = public_text(alert, views)
         others = f" (and {plural(len(alerts) - 1, 'other alert')})" if alerts[1:] else ""
-        cause = f"Cause: {_shorten(alert.sentence).removesuffix('.')}{others}."
+        cause = f"Cause: {_shorten(sentence).removesuffix('.')}{others}."
         # A shortened command would fail, or do only part of its work.
-        is_whole = without_digests(_shorten(alert.next)) == alert.next
-        step = alert.next if is_whole else "see dnslbctl status"
+        if without_digests(_shorten(step)) != step:
+            step = STATUS_STEP
         next_step = f" Next step: {step}" if step else ""
         return "" if label == incident.title else f"Now: {label}", cause + next_step
-    origin = f"When it began: {_shorten(incident.summary)}"
+    origin = f"When it began: {_shorten(public_summary(incident))}"
     if incident.ended_wall:
         ending = f"Its alerts ended at {to_time(int(incident.ended_wall))}."
         return f"Recovered: {incident.title}", f"{ending} {origin}"

@@ -732,7 +732,10 @@ _METRICS: tuple[_MetricDef[_Scrape] | Callable[[_Scrape], Histogram], ...] = (
         "dnslb_incident_update",
         "1 for each open incident that this instance tracks. The labels describe it as it is now.",
         lambda s: update_series(
-            s.counters.get_incidents(), s.counters.get_current_alerts, lambda: s.impact
+            s.counters.get_incidents(),
+            s.counters.get_current_alerts,
+            lambda: s.impact,
+            s.status.loadbalancers,
         ),
         labels=UPDATE_LABELS,
     ),

@@ -20,15 +20,12 @@ def own_alert(
     """Return an alert of this kind that is about the name of ``view`` alone."""
     title = alert_title(kind, severity)
     headline = f"{view.name} is down" if kind == Kind.ALL_DOWN else f"{view.name}: {title}"
-    clauses = [headline, *_describe_health(view)]
-    if view.published is not None and not view.is_unserved:
-        clauses.append(f"DNS has {_describe_servers(view.published, view) or 'no address'}")
     return StatusAlert(
         severity,
         kind,
         view.name,
         since_wall,
-        "; ".join(clauses),
+        "; ".join((headline, *describe_name(view))),
         f"dnslbctl why {view.name}",
         facts=AlertFacts(shown_subject=view.name),
     )
@@ -38,6 +35,14 @@ def own_cause(view: LoadBalancerView, address: str) -> Reason | None:
     """Return why an address has failed this name's check, without any text from the server."""
     reason = next((r for down, r in view.check_errors if down.address == address), None)
     return None if reason is None else reason.without_quotations()
+
+
+def describe_name(view: LoadBalancerView) -> list[str]:
+    """Return clauses about a name's health and its records, without any text from a server."""
+    clauses = _describe_health(view)
+    if view.published is not None and not view.is_unserved:
+        clauses.append(f"DNS has {_describe_servers(view.published, view) or 'no address'}")
+    return clauses
 
 
 def _describe_health(view: LoadBalancerView) -> list[str]:

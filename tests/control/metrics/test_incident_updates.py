@@ -3,29 +3,42 @@
 from collections.abc import Sequence
 from dataclasses import replace
 
-from dnslb.control.metrics.alerts import update_series, worsened_series
+import pytest
+
+from dnslb.control.metrics.alerts import incident_series, update_series, worsened_series
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.state.notified_incidents import Incident
-from dnslb.model.views.status import StatusAlert
+from dnslb.model.views.status import AlertFacts, DownAddress, LoadBalancerView, StatusAlert
+from tests.doubles.operations import ep, make_lb_view
 
 INCIDENT = Incident(
     "i1", "critical", 0, "at first", (("no-zone", "www", "critical"),), "zone not found (www)"
 )
 WWW = StatusAlert("critical", "no-zone", "www", 0, "www has no zone", "create it")
 API = WWW._replace(subject="api", sentence="api has no zone")
+NO_LEADER = StatusAlert("critical", "raft-no-leader", "cluster", 0, "no leader", "start a member")
+OUTPUT = "cannot fetch http://192.0.2.1/?token=hunter2"
 
 
-def describe(incident: Incident, alerts: Sequence[StatusAlert] | None) -> list[tuple[str, ...]]:
-    series = update_series([("cluster", incident)], lambda _: alerts, lambda: "clients get errors")
+def describe(
+    incident: Incident, alerts: Sequence[StatusAlert] | None, *views: LoadBalancerView
+) -> list[tuple[str, ...]]:
+    series = update_series(
+        [("cluster", incident)],
+        lambda _: alerts,
+        lambda: "clients get errors",
+        {v.name: v for v in views},
+    )
     return [labels[1:] for labels in series]
 
 
 def test_unchanged_incident_has_no_headline() -> None:
-    cause = "Cause: www has no zone (and 1 other alert). Next step: create it"
+    cause = "Cause: zone not found (www) (and 1 other alert). Next step: see dnslbctl status"
     assert describe(INCIDENT, [WWW, API]) == [("", cause, "")]
 
 
 def test_alert_that_has_ended_is_no_longer_named() -> None:
-    cause = "Cause: api has no zone. Next step: create it"
+    cause = "Cause: zone not found (api). Next step: see dnslbctl status"
     assert describe(INCIDENT, [API]) == [("Now: zone not found (api)", cause, "")]
 
 
@@ -53,12 +66,62 @@ def test_incident_without_alerts_has_no_impact() -> None:
 
 
 def test_long_command_is_not_cut() -> None:
-    alert = WWW._replace(next="dnslbctl approve" + " 85daf824" * 40)
+    alert = NO_LEADER._replace(next="dnslbctl approve" + " 85daf824" * 40)
     assert describe(INCIDENT, [alert])[0][1].endswith("Next step: see dnslbctl status")
 
 
 def test_digest_of_a_secret_is_omitted() -> None:
     url = "http://192.0.2.1:80/?redacted"
-    alert = WWW._replace(sentence=f"{url}-1f0c9a7e fails", next=f"dnslbctl clear {url}-1f0c9a7e")
+    alert = NO_LEADER._replace(
+        sentence=f"{url}-1f0c9a7e fails", next=f"dnslbctl clear {url}-1f0c9a7e"
+    )
     cause = f"Cause: {url} fails. Next step: see dnslbctl status"
     assert describe(INCIDENT, [alert])[0][1] == cause
+
+
+def test_alert_that_quotes_nothing_keeps_its_text() -> None:
+    assert describe(INCIDENT, [NO_LEADER])[0][1] == "Cause: no leader. Next step: start a member"
+
+
+@pytest.mark.parametrize(
+    "kind",
+    [
+        "outage",
+        "unknown",
+        "agent-suspect",
+        "held-withdrawal",
+        "zone-error",
+        "of-a-later-release",
+        "",
+    ],
+)
+def test_quotation_in_a_stored_incident_or_a_relayed_alert_is_omitted(kind: str) -> None:
+    incident = replace(INCIDENT, kind=kind, summary=OUTPUT)
+    alert = WWW._replace(kind=kind, sentence=OUTPUT, next=OUTPUT)
+    series = [
+        *incident_series([("cluster", incident)]),
+        *describe(incident, [alert]),
+        *describe(incident, []),
+        *describe(replace(incident, ended_wall=60), []),
+    ]
+    assert len(series) == 4
+    assert "hunter2" not in str(series)
+
+
+@pytest.mark.parametrize(
+    ("reason", "expected_text"),
+    [
+        (Reason("other", OUTPUT), "the check failed"),
+        (Reason("status", OUTPUT, 502, redirected_to=OUTPUT), "HTTP 502"),
+    ],
+)
+def test_cause_has_only_the_kind_of_a_failure(reason: Reason, expected_text: str) -> None:
+    down = DownAddress("192.0.2.1", "", 1, 0.0, True)
+    view = make_lb_view(
+        "www", ep("tcp://192.0.2.1:80"), down_addresses=(down,), check_errors=((down, reason),)
+    )
+    facts = AlertFacts(names=("www",))
+    alert = StatusAlert("critical", "outage", "192.0.2.1", 0, str(reason), "", facts=facts)
+    ((_, cause, _),) = describe(INCIDENT, [alert], view)
+    assert f"192.0.2.1 failed ({expected_text})" in cause
+    assert "hunter2" not in cause

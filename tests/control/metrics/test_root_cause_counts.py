@@ -37,7 +37,7 @@ def test_second_alert_of_a_kind_does_not_start_a_new_series():
 def test_incident_series_are_bounded_and_only_a_critical_incident_displaces_another():
     def scoped_incident(incident_id, severity, scope="cluster"):
         return scope, Incident(
-            incident_id, severity, 0.0, "x" * 1000, (("a", "b", severity),), kind="a"
+            incident_id, severity, 0.0, "x" * 1000, (("a", "b", severity),), kind="journal"
         )
 
     warnings = [scoped_incident(str(n), "warning") for n in range(INCIDENTS_PER_SCOPE_MAX + 5)]

@@ -173,7 +173,7 @@ def test_outage_pages_with_its_cause_and_is_first_on_the_dashboard(
     assert page["labels"].keys() == {"alertname", "job", "severity", "incident", "kind", "subject"}
     assert page["labels"]["incident"] == webhook["id"]
     assert "www.example.org" in page["annotations"]["summary"]
-    assert f"Cause: {webhook['summary'][:100]}" in page["annotations"]["description"]
+    assert "192.0.2.2 failed (" in page["annotations"]["description"]
 
     monitoring_stack.wait_until(
         lambda: monitoring_stack.prometheus.query("rate(general_errors_total[1m])")
