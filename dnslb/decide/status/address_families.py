@@ -30,7 +30,9 @@ def find_ipv4_loss(
     if "AAAA" not in map(rtype_of, addresses_in_use):
         return None
     last_resorts = _ipv4_last_resorts(balancer, addresses_in_use)
-    usable_addresses = addresses_in_use - last_resorts
+    # A failed address that is then drained stays in use until its withdrawal is written.
+    leaving = {a for a in only_ipv4(balancer.excluded) if _is_down(balancer, a)}
+    usable_addresses = addresses_in_use - last_resorts - leaving
     if not has_only_ipv6(usable_addresses):
         return None
     ipv4 = by_family(candidates)["A"]
@@ -42,6 +44,11 @@ def find_ipv4_loss(
         return None
     loss = _group_by_cause(balancer, ipv4, last_resorts)
     return loss if loss.drained or not loss.is_planned else None
+
+
+def _is_down(balancer: Balancer, address: str) -> bool:
+    damper = balancer.dampers.get(address)
+    return damper is not None and damper.damped_state == "unhealthy"
 
 
 def _group_by_cause(

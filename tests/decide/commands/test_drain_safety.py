@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.dns.records import Failure
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint
 from tests.decide.overrides.harness import IP_1, IP_2, IP_3, WWW, settle, start, with_sites
 
@@ -205,6 +206,23 @@ def test_drain_that_would_delete_the_a_record_needs_confirmation(subject: str) -
     assert "no working IPv4 address in service; use --yes" in sim.command("drain", subject).sentence
     assert sim.dns(WWW) == (IP_2,)
     assert sim.command("drain", subject, is_confirmed=True).ok
+
+
+@pytest.mark.parametrize("subject", [IP_2, "site:fra"])
+def test_drain_of_the_kept_ipv4_address_needs_confirmation_and_the_page_stays(subject: str) -> None:
+    lb = make_balancer(WWW, IP_1, IPV6_1, *with_sites(WWW, {IP_2: "fra"}).endpoints)
+    sim = settle(start(lb), IP_1)
+    sim.wait(300)
+    sim.vote_all({IP_1: "down", IP_2: "down"})
+    sim.wait(10)
+    assert sim.dns(WWW) == (IP_2,)
+    assert "no working IPv4 address in service; use --yes" in sim.command("drain", subject).sentence
+    assert sim.dns(WWW) == (IP_2,)
+    sim.refuse_writes(Failure("temporary", "timed out"))
+    assert sim.command("drain", subject, is_confirmed=True).ok
+    sim.wait(1)
+    assert sim.dns(WWW) == (IP_2,)
+    assert ("family-down", "critical") in {(a.kind, a.severity) for a in sim.status.attention}
 
 
 def test_drain_that_moves_a_name_to_an_ipv4_standby_needs_no_confirmation() -> None:

@@ -109,7 +109,7 @@ def test_override_deletes_the_record_and_no_failed_address_creates_it(kind: Comm
     sim.vote_all({OTHER_V4: "down"})
     sim.vote_all({PRIMARY_V4: "down"})
     for command in (kind, "clear"):
-        assert sim.command(command, PRIMARY_V4).ok
+        assert sim.command(command, PRIMARY_V4, is_confirmed=True).ok
         assert published(sim) == (PRIMARY_V6,)
 
 
@@ -149,5 +149,5 @@ def test_removed_address_stays_with_a_warning_while_its_replacement_fails() -> N
 def test_drain_of_a_removed_address_does_not_publish_its_failed_replacement() -> None:
     sim = healthy_sim(settings_of(PRIMARY))
     replace_ipv4_address(sim)
-    assert sim.command("drain", PRIMARY_V4).ok
+    assert sim.command("drain", PRIMARY_V4, is_confirmed=True).ok
     assert published(sim) == (PRIMARY_V6,)

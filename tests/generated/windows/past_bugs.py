@@ -15,4 +15,15 @@ REGRESSION_CALENDARS = {
         is_dual_stack=True,
         detects_checks=True,
     ),
+    "a drain of the IPv4 address that is kept as a last resort deletes the A record": Calendar(
+        357,
+        (
+            Step("fail", target="s1", wait=23),
+            Step("maintenance", target="s4 s3", wait=14, period=117, delay=57),
+            Step("schedule_drain", 2, wait=40, period=137, delay=48),
+            Step("fail", target="s2", wait=19),
+        ),
+        is_dual_stack=True,
+        detects_checks=True,
+    ),
 }
