@@ -11,7 +11,7 @@ from dnslb.errors import ProviderRefusal, ProviderTemporary
 from dnslb.model.state.notified_incidents import OpenAlert
 from dnslb.model.views.status import NO_FACTS, AlertFacts, Severity
 from dnslb.net.system.file_io_timeouts import SecretFile
-from dnslb.providers.autodns.account_alerts import (
+from dnslb.providers.common.credential_expiry import (
     CHECK_INTERVAL_S,
     CHECK_RETRY_S,
     FIRST_CHECK_DELAY_S,

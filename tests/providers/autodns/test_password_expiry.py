@@ -6,7 +6,8 @@ from typing import Any
 import pytest
 
 from dnslb.errors import ProviderError
-from dnslb.providers.autodns.account_alerts import PasswordExpiry, fetch_password_expiry
+from dnslb.providers.autodns.account_alerts import fetch_password_expiry
+from dnslb.providers.common.credential_expiry import CredentialExpiry
 from tests.doubles.autodns.server import ACCOUNT_CONTEXT, PASSWORD, USER
 from tests.providers.autodns.harness import WWW, ZONE, AutoDnsHarness
 
@@ -34,16 +35,16 @@ async def test_password_check_logs_in_reads_expiry_and_logs_out(
 @pytest.mark.parametrize(
     ("login_data", "expiry"),
     [
-        ({}, PasswordExpiry(None)),
-        ({"passwordExpires": None}, PasswordExpiry(None)),
-        ({"passwordExpires": "soon"}, PasswordExpiry(None)),
-        ({"passwordExpires": 7}, PasswordExpiry(None)),
-        ({"passwordExpired": True}, PasswordExpiry(None, is_expired=True)),
-        ({"passwordExpires": "1970-01-02T00:00:00"}, PasswordExpiry(DAY_S)),
+        ({}, CredentialExpiry(None)),
+        ({"passwordExpires": None}, CredentialExpiry(None)),
+        ({"passwordExpires": "soon"}, CredentialExpiry(None)),
+        ({"passwordExpires": 7}, CredentialExpiry(None)),
+        ({"passwordExpired": True}, CredentialExpiry(None, is_expired=True)),
+        ({"passwordExpires": "1970-01-02T00:00:00"}, CredentialExpiry(DAY_S)),
     ],
 )
 async def test_missing_expiry_fields_are_treated_as_unknown(
-    autodns_harness: AutoDnsHarness, login_data: dict[str, Any], expiry: PasswordExpiry
+    autodns_harness: AutoDnsHarness, login_data: dict[str, Any], expiry: CredentialExpiry
 ) -> None:
     autodns_harness.api.login_data = login_data
     assert await fetch_password_expiry(autodns_harness.provider.http) == expiry
@@ -78,19 +79,19 @@ async def test_a_refused_login_stops_no_other_call(
 @pytest.mark.parametrize(
     ("expiry", "severity", "message"),
     [
-        (PasswordExpiry(None), None, "is unknown"),
-        (PasswordExpiry(30.1 * DAY_S), None, "expires in 30 days;"),
-        (PasswordExpiry(30 * DAY_S), "warning", "expires in 30 days;"),
-        (PasswordExpiry(7.1 * DAY_S), "warning", "expires in 7 days;"),
-        (PasswordExpiry(7 * DAY_S), "critical", "expires in 7 days;"),
-        (PasswordExpiry(1.5 * DAY_S), "critical", "expires in 1 day;"),
-        (PasswordExpiry(0.5 * DAY_S), "critical", "in less than a day;"),
-        (PasswordExpiry(0.0), "critical", "has expired"),
-        (PasswordExpiry(None, is_expired=True), "critical", "has expired"),
+        (CredentialExpiry(None), None, "is unknown"),
+        (CredentialExpiry(30.1 * DAY_S), None, "expires in 30 days;"),
+        (CredentialExpiry(30 * DAY_S), "warning", "expires in 30 days;"),
+        (CredentialExpiry(7.1 * DAY_S), "warning", "expires in 7 days;"),
+        (CredentialExpiry(7 * DAY_S), "critical", "expires in 7 days;"),
+        (CredentialExpiry(1.5 * DAY_S), "critical", "expires in 1 day;"),
+        (CredentialExpiry(0.5 * DAY_S), "critical", "in less than a day;"),
+        (CredentialExpiry(0.0), "critical", "has expired"),
+        (CredentialExpiry(None, is_expired=True), "critical", "has expired"),
     ],
 )
 def test_severity_and_message_depend_on_time_to_expiry(
-    expiry: PasswordExpiry, severity: str | None, message: str
+    expiry: CredentialExpiry, severity: str | None, message: str
 ) -> None:
     assert expiry.severity(0.0) == severity
-    assert message in expiry.message(0.0)
+    assert message in expiry.message(0.0, "AutoDNS", "password")
