@@ -82,6 +82,8 @@ class DeployRig:
 
     def __init__(self, servers: Mapping[str, str], predecessor: DeployRig | None) -> None:
         self._clock = FakeClock()
+        self.failure_reason: Reason | None = None
+        """The reason that the agent gives for each down vote, if any."""
         self.broken: set[tuple[str, str]] = set()
         """The label of each site that fails, with the address."""
         self.hung: set[tuple[str, str]] = set()
@@ -169,6 +171,8 @@ class DeployRig:
         votes = bytes(
             UNKNOWN if m in unknown else self._votes.get(m, UP) for m in monitors.monitors
         )
+        if self.failure_reason is not None:
+            reasons |= {i: self.failure_reason for i, vote in enumerate(votes) if vote == DOWN}
         report = Report("a1", monitors, votes, now.mono, now.wall, reasons=reasons)
         if self.reports_passes:
             passed = ((monitors.index_of.get(m), at) for m, at in self._passed_mono.items())

@@ -81,8 +81,9 @@ def _excuse_of(record: Record, cleared: Collection[str]) -> Excuse | None:
     if not is_failing(record):
         has_no_result = all(view.verdict.state == "unknown" for view in record.endpoints)
         return Excuse.UNCHECKED if has_no_result and lb.awaits_page_checks else None
-    # Only `enough` lets a name be healthy while one of its addresses is not.
-    if lb.state == "healthy" and record.address not in lb.healthy:
+    # A name that has lost its last replica is degraded, although it has enough addresses.
+    has_enough = lb.state in ("healthy", "degraded") and 0 < lb.config.enough <= len(lb.healthy)
+    if has_enough and record.address not in lb.healthy:
         return Excuse.HAS_ENOUGH
     others = (address for address in lb.addresses if address not in cleared)
     has_other_server = any(_is_other_server(lb, record.address, other) for other in others)

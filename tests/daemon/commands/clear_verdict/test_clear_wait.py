@@ -11,6 +11,7 @@ from dnslb.daemon.commands.clear_verdict import clear_evidence
 from dnslb.decide.events_and_actions import LeaseChanged
 from dnslb.errors import WaitInterrupted
 from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.checks.check_failure_reason import Reason
 from tests.daemon.commands.deploy_rig import SERVERS, WEB1, WEB2, leader, site
 
 WWW = site("www")
@@ -53,10 +54,12 @@ async def test_deploy_finishes_although_a_site_fails_on_all_servers(
             assert "shop.example.org; ignored, because all other servers" in reply.sentences[-2]
 
 
+@pytest.mark.parametrize("reason", [None, Reason("refused")], ids=["replica", "lost replica"])
 async def test_replica_is_excused_while_the_name_has_enough_healthy_addresses(
-    autojump_clock: MockClock,
+    autojump_clock: MockClock, reason: Reason | None
 ) -> None:
     async with leader(WWW, site("db", enough=1)) as rig:
+        rig.failure_reason = reason
         await rig.fail("db", WEB2)
         assert (await rig.run("drain", "web2")).ok
         reply = await rig.run("clear", "web2")
