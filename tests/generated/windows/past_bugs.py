@@ -4,6 +4,16 @@ from tests.generated.scenario import Step
 from tests.generated.windows.plans import Calendar
 
 REGRESSION_CALENDARS = {
+    "a name in maintenance pages after a restart, before it is checked again": Calendar(
+        108,
+        (
+            Step("maintenance", target="s15", period=600, wait=5),
+            Step("fail", target="s15", wait=100),
+            Step("restart", how="term", wait=120),
+        ),
+        websites=43,
+        detects_checks=True,
+    ),
     "a page that has outlasted a restart stays open during the maintenance": Calendar(
         107,
         (
