@@ -5,7 +5,7 @@
 2. Otherwise it opens one after the hold-down, with the others of its severity that are waiting.
 3. It leaves when it is known to have been gone for long enough (`dnslb.incidents.recovery`). An
    incident without alerts of its own severity has resolved, and releases any warnings. A name that
-   recovers, and then fails without the others, leaves too (`dnslb.incidents.relapses`).
+   recovers and fails again leaves too, unless the outage flaps (`dnslb.incidents.relapses`).
 4. An incident is sent again when its severity rises, and when its own alerts first affect clients.
    Further failed servers of its names join it after the hold-down, and it is sent again when that
    first leaves a name without a healthy address. A page is also sent again for its first held
@@ -486,10 +486,8 @@ class IncidentLog:
         return key.kind in _ENDED_BY_MAINTENANCE and bool(self._results.in_maintenance(key.name))
 
     def _release_relapses(self, group: AlertGroup, now: Now) -> None:
-        """Take the names that have failed again by themselves out of a page, so that they page."""
-        keys = group.failure_keys
-        gone_keys = {key for key in keys if self._timers[key].is_gone}
-        if names := group.relapses.update(keys, gone_keys, self._problems, now):
+        """Take the names that have failed again out of a page, so that they page."""
+        if names := group.relapses.update(group.failure_keys, self._timers, self._problems, now):
             for key in [key for key in group.members if key.name in names]:
                 del self._group_by_key.pop(key).members[key]
                 if fires(self._problems, key, "critical"):

@@ -1,24 +1,28 @@
-"""Finds the names of a page that recover, and then fail without the others. No I/O.
+"""Finds the names of a page that recover, and then need a page of their own. No I/O.
 
 An alert that returns stays in its incident, so that an outage that flaps pages once. But if a
 database has been repaired, and one of its websites breaks before the incident has resolved, the
 operator takes the open page for the old outage. That name needs a page of its own.
 
-The two cases begin alike, so the name must fail for `ALONE_S` while few others do. A name that
-keeps going down always stays, because its `unstable` alert has reported that.
+So a name that fails again for `ALONE_S` leaves its page, however many names that has. It stays only
+if the outage flaps: most of the page's names are down again, and it had recovered for less than
+`STABLE_S`, or has returned before. A name whose `unstable` alert has reported that always stays.
 """
 
 import math
-from collections.abc import Collection, Iterable, Mapping, Set as AbstractSet
+from collections.abc import Collection, Iterable, Mapping
 
 from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.incidents.problems import Problem, fires
+from dnslb.incidents.recovery import RecoveryTimers
 from dnslb.model.balancers.auto_checks import OUTAGE_COUNT
 from dnslb.model.current_time import Now
 
 ALONE_S = 20.0
 """By then, the checks have found further names if the whole outage has returned."""
+STABLE_S = 30.0
+"""After a recovery of this length, the operator may consider the outage over."""
 
 
 class Relapses:
@@ -30,6 +34,8 @@ class Relapses:
         self._recovered_wall_by_name: dict[str, float] = {}
         # The names that have failed again, for as long as they may be alone in that.
         self._since_mono_by_name: dict[str, float] = {}
+        # Those of them that had been recovered for `STABLE_S`.
+        self._stable_names: set[str] = set()
         self._name_count_max = 0
 
     def assume_recovered(self, names: Iterable[str]) -> None:
@@ -39,13 +45,13 @@ class Relapses:
     def update(
         self,
         keys: Collection[AlertKey],
-        gone_keys: AbstractSet[AlertKey],
+        timers: RecoveryTimers,
         problems: Mapping[AlertKey, Problem],
         now: Now,
     ) -> set[str]:
         """Return the names that must leave. ``keys`` are the page's alerts about failed servers."""
         names = {key.name for key in keys}
-        unrecovered = {key.name for key in keys if key not in gone_keys}
+        unrecovered = {key.name for key in keys if not timers[key].is_gone}
         firing = {key.name: problems[key] for key in keys if fires(problems, key, "critical")}
         self._name_count_max = max(self._name_count_max, len(names))
         self._follow_names(names - unrecovered, firing, now)
@@ -57,10 +63,14 @@ class Relapses:
         }
         if not relapses:
             return set()
-        is_most = 2 * len(unrecovered) >= self._name_count_max
+        is_most = 2 * len(unrecovered) > self._name_count_max
         if is_most or _is_widespread(relapses.values(), problems):
-            self._since_mono_by_name.clear()
-            return set()
+            stable = self._stable_names - {key.name for key in keys if timers[key].returns > 1}
+            for name in self._since_mono_by_name.keys() - stable:
+                del self._since_mono_by_name[name]
+                relapses.pop(name, None)
+            if not relapses:
+                return set()
         if now.mono - min(self._since_mono_by_name[name] for name in relapses) < ALONE_S:
             return set()
         self.released_names.update(relapses)
@@ -70,10 +80,14 @@ class Relapses:
         """Note which names have recovered, and since when others have been failing again."""
         for name in self._since_mono_by_name.keys() - firing.keys():
             del self._since_mono_by_name[name]
+        self._stable_names.intersection_update(self._since_mono_by_name)
         for name, problem in firing.items():
             # A withdrawal that is held after a partial recovery is about the old failure.
-            if problem.failed_wall >= self._recovered_wall_by_name.pop(name, math.inf):
+            recovered_wall = self._recovered_wall_by_name.pop(name, math.inf)
+            if problem.failed_wall >= recovered_wall:
                 self._since_mono_by_name[name] = now.mono
+                if STABLE_S <= now.wall - recovered_wall < math.inf:
+                    self._stable_names.add(name)
         for name in recovered:
             self._recovered_wall_by_name.setdefault(name, now.wall)
 

@@ -261,12 +261,12 @@ def test_websites_with_the_default_interval_share_one_check_per_second():
     assert WebsiteResults(views, {}).interval_s(LATE) == len(NAMES)
 
 
-def after_ended_outage(report_passes=True, *, still_down=0):
+def after_ended_outage(report_passes=True, *, still_down=0, up_s=40):
     hoster = Hoster(report_passes)
     hoster.check(NAMES, DOWN, every_s=0)
     hoster.wait(30)
     hoster.check(NAMES[still_down:], UP, every_s=0)
-    hoster.wait(40)
+    hoster.wait(up_s)
     assert hoster.page_count == 1
     return hoster
 
@@ -291,9 +291,27 @@ def test_name_that_fails_alone_pages_again_under_a_new_leader(failed_s):
     assert [page["title"] for page in hoster.pages[1:]] == [f"outage ({LATE})"]
 
 
+@pytest.mark.parametrize(
+    ("name_count", "failing_count", "up_s", "page_count"),
+    [(2, 1, 10, 2), (1, 1, 40, 2), (2, 2, 40, 2), (12, 12, 40, 2), (1, 1, 10, 1), (12, 12, 10, 1)],
+)
+def test_second_outage_pages_at_any_size_unless_it_flaps(
+    name_count, failing_count, up_s, page_count
+):
+    hoster = Hoster()
+    hoster.check(NAMES[:name_count], DOWN, every_s=0)
+    hoster.wait(30)
+    hoster.check(NAMES[:name_count], UP, every_s=0)
+    hoster.wait(up_s)
+    hoster.check(NAMES[:failing_count], DOWN, every_s=0)
+    hoster.wait(25)
+    assert hoster.page_count == page_count
+
+
 @pytest.mark.parametrize("found_count", [7, len(NAMES)])
-def test_outage_that_flaps_pages_once(found_count):
-    hoster = after_ended_outage()
+@pytest.mark.parametrize(("up_s", "page_count"), [(15, 1), (40, 2)])
+def test_outage_that_flaps_pages_again_only_after_a_stable_recovery(found_count, up_s, page_count):
+    hoster = after_ended_outage(up_s=up_s)
     for down_s in (4, 30, 60):
         hoster.check(NAMES[:7], DOWN, every_s=2)
         hoster.check(NAMES[7:found_count], DOWN, every_s=0)
@@ -302,7 +320,7 @@ def test_outage_that_flaps_pages_once(found_count):
         hoster.wait(5)
         hoster.check(NAMES[:1], UP)
         hoster.wait(20)
-    assert hoster.page_count == 1
+    assert hoster.page_count == page_count
 
 
 def test_name_that_flaps_after_an_outage_pages_once_more_at_most():
