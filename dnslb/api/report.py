@@ -56,7 +56,7 @@ class Uptime(TypedDict):
     covers_until: str
     """When it was last monitored within the period."""
     no_data: list[Period]
-    """When it had no known health for a minute or more, outside the report's own ``no_data``."""
+    """When it had no known health, however briefly, outside the report's own ``no_data``."""
 
 
 class Report(TypedDict):
@@ -72,3 +72,10 @@ class Report(TypedDict):
     """Each name or server that was monitored within the period, sorted by name."""
     no_data: list[Period]
     """When nothing was recorded: before the history begins, and while dnslb was stopped."""
+
+
+def available_fraction(up_s: float, down_s: float) -> float | None:
+    """Return the uptime that the report and the pages show; None if it was never up or down."""
+    if not down_s:
+        return 1.0 if up_s else None
+    return min(round(up_s / (up_s + down_s), 6), 0.999999)  # 1 means no downtime at all.

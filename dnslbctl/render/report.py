@@ -68,6 +68,10 @@ def _seconds_of(period: Period) -> float:
     return round(from_time(period["until"]) - from_time(period["since"]), 3)
 
 
+def _is_long(gap_s: float) -> bool:
+    return gap_s >= _LISTED_GAP_S_MIN
+
+
 def report_page(report: Report, now: str, terminal: Terminal, *, should_fold: bool) -> list[str]:
     """Render the outages, and then the uptime.
 
@@ -83,13 +87,13 @@ def report_page(report: Report, now: str, terminal: Terminal, *, should_fold: bo
     lines += ["", *paragraph(f"Uptime {period}:", terminal)]
     lines += _uptime_table(report, terminal, should_fold=should_fold)
     if gap_s := sum(map(_seconds_of, report["no_data"])):
-        text = f"No data for {duration_text(gap_s)} of this period; that time is not counted."
+        text = f"Nothing was recorded for {duration_text(gap_s)}; time without data is not counted."
         lines += paragraph(text, terminal)
     return lines
 
 
 def _outage_table(report: Report, zone: str, terminal: Terminal, *, should_fold: bool) -> list[str]:
-    rows = [row for row in _rows(report) if row.name or row.seconds >= _LISTED_GAP_S_MIN]
+    rows = [row for row in _rows(report) if row.kind != "no-data" or _is_long(row.seconds)]
     if not rows:
         return []
     folds = (
@@ -134,9 +138,9 @@ def _uptime_table(report: Report, terminal: Terminal, *, should_fold: bool) -> l
 
 
 def _is_notable(row: Uptime) -> bool:
-    return bool(
-        row["available"] != 1 or row["down_seconds"] or row["planned_seconds"] or row["no_data"]
-    )
+    has_downtime = bool(row["down_seconds"] or row["planned_seconds"])
+    has_long_gap = any(_is_long(_seconds_of(gap)) for gap in row["no_data"])
+    return row["available"] != 1 or has_downtime or has_long_gap
 
 
 def _worst_first(row: Uptime) -> tuple[float, bool]:

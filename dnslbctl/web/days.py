@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from dnslb.api.codec import from_time
-from dnslb.api.report import Outage, Period, Report, Uptime
+from dnslb.api.report import Outage, Period, Report, Uptime, available_fraction
 
 DAY_S = 86_400
 DAY_COUNT = 90
@@ -78,7 +78,7 @@ def availability(days: Iterable[Day]) -> float | None:
     for day in days:
         up_s += day.up_s
         down_s += day.down_s
-    return up_s / (up_s + down_s) if up_s + down_s else None
+    return available_fraction(up_s, down_s)
 
 
 def extend_history(earlier: History | None, report: Report) -> History:
@@ -151,7 +151,8 @@ class _DayCutter:
         gap_s = sum(map(_length, self._gaps_by_day.get(day, ())))
         down_s = sum(outage.seconds for outage in outages if outage.kind == "down")
         planned_s = sum(outage.seconds for outage in outages if outage.kind == "planned")
-        up_s = max(covered_s - gap_s - down_s - planned_s, 0.0)
+        # The report has milliseconds, and a rounding error must not count as up time.
+        up_s = max(round(covered_s - gap_s - down_s - planned_s, 3), 0.0)
         kinds = [outage.kind for outage in outages] or ["up" if up_s > gap_s else "no-data"]
         uncovered_s = min(DAY_S, self._until_s - start_s) - covered_s
         kind = min(kinds, key=DAY_KINDS.index)

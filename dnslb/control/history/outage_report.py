@@ -11,7 +11,15 @@ from itertools import pairwise
 from operator import itemgetter
 
 from dnslb.api.codec import to_time
-from dnslb.api.report import PARTLY_DOWN_S_MIN, Outage, OutageKind, Period, Report, Uptime
+from dnslb.api.report import (
+    PARTLY_DOWN_S_MIN,
+    Outage,
+    OutageKind,
+    Period,
+    Report,
+    Uptime,
+    available_fraction,
+)
 from dnslb.api.server_names import NO_SERVER_NAMES, server_labels
 from dnslb.api.text import join_limited
 from dnslb.control.history.outage_timelines import OutageHistory, Span, Timeline
@@ -87,10 +95,9 @@ class ReportBuilder:
         outages = [*self._outages(timeline)]
         partly_s = sum(row["seconds"] for _, row in outages if row["kind"] == "partly-down")
         known_s = stats.up_s + stats.down_s + stats.planned_s
-        ratio = stats.uptime_ratio
         return outages, {
             "name": "",
-            "available": None if ratio is None else round(ratio, 6),
+            "available": available_fraction(stats.up_s, stats.down_s),
             "up_seconds": _seconds(stats.up_s - partly_s),
             "partly_down_seconds": _seconds(partly_s),
             "down_seconds": _seconds(stats.down_s),
@@ -109,9 +116,9 @@ class ReportBuilder:
                 yield (max(wall, since_wall), min(next_wall, until_wall)), reading and reading[0]
 
     def _own_gaps(self, known_spans: Iterable[Span], covered: Span) -> Iterator[Period]:
-        """Yield the longer periods without a known condition in which dnslb was recording."""
-        for gap in filter(_is_long, _gaps(known_spans, covered)):
-            yield from map(self._format_period, filter(_is_long, _clip(self._recorded, gap)))
+        """Yield the periods without a known condition in which dnslb was recording."""
+        for gap in _gaps(known_spans, covered):
+            yield from map(self._format_period, _clip(self._recorded, gap))
 
     def _outages(self, timeline: Timeline) -> Iterator[tuple[float, Outage]]:
         spells = _find_spells(timeline)
@@ -192,11 +199,6 @@ def _gaps(spans: Iterable[Span], period: Span) -> Iterator[Span]:
         if gap_start_wall < start_wall:
             yield gap_start_wall, start_wall
         gap_start_wall = end_wall
-
-
-def _is_long(span: Span) -> bool:
-    """Return whether a gap is more than the wait for the first results after a start."""
-    return span[1] - span[0] >= FIRST_CHECKS_S
 
 
 def _duration_s(spans: Iterable[Span]) -> float:

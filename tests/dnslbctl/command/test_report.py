@@ -68,7 +68,7 @@ Uptime from 2025-12-25 00:00:00Z to 2026-01-01 00:00:00Z:
 NAME                UPTIME  OUTAGES    DOWN  PLANNED  NO DATA
 shop.example.org  99.565 %        1  12m00s    2h00m        -
 blog.example.org     100 %        0       -        -        -
-No data for 5d00h of this period; that time is not counted.
+Nothing was recorded for 5d00h; time without data is not counted.
 """,
         "",
     )

@@ -62,7 +62,11 @@ def test_planned_time_and_missing_data_count_as_neither_up_nor_down():
     ]
     today = days_with(outages, [period(MIDNIGHT_S + 10_800, 7200)])[-1]
     assert (today.down_s, today.no_data_s) == (3600, 7200)
-    assert availability([today]) == 8 / 9
+    assert availability([today]) == 0.888889
+
+
+def test_shortest_outage_keeps_the_uptime_below_100_percent():
+    assert availability(days_with([outage(NAME, MIDNIGHT_S, 1)])) < 1
 
 
 def test_overlapping_gaps_count_once():
