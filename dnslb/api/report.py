@@ -75,7 +75,7 @@ class Report(TypedDict):
 
 
 def available_fraction(up_s: float, down_s: float) -> float | None:
-    """Return the uptime that the report and the pages show; None if it was never up or down."""
+    """Return the uptime that every view shows; None if there is neither up nor down time."""
     if not down_s:
         return 1.0 if up_s else None
     return min(round(up_s / (up_s + down_s), 6), 0.999999)  # 1 means no downtime at all.

@@ -335,7 +335,7 @@ def test_availability_counts_outages_and_only_the_time_in_which_dnslb_ran(tmp_pa
     assert failed_row.up_s == healthy_row.up_s - 100
     assert healthy_row.up_s == 30 + 200 + 30
     assert len(failed_row.withdrawals_s) == 2
-    assert name_row.uptime_ratio == healthy_row.uptime_ratio == 1
+    assert name_row.down_s == healthy_row.down_s == 0 < min(name_row.up_s, healthy_row.up_s)
     recent_rows_by_endpoint = {
         row.endpoint: row for row in read_availability(tmp_path, sim, sim.now.wall - 10)
     }

@@ -1,6 +1,7 @@
 """Converts the history of a load balancer or an endpoint to its row in the control API. No I/O."""
 
 from dnslb.api import messages
+from dnslb.api.report import available_fraction
 from dnslb.control.history.availability import HealthRecord, summarize_health
 from dnslb.control.history.server_availability import server_availability
 from dnslb.control.serializers import time_or_none
@@ -52,8 +53,7 @@ def availability_row(
 
 
 def _rounded_ratio(stats: AvailabilityStats) -> float | None:
-    ratio = stats.uptime_ratio
-    return None if ratio is None else round(ratio, 6)
+    return available_fraction(stats.up_s, stats.down_s)
 
 
 def _without_maintenance(

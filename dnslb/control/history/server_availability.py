@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from dnslb.api import messages
 from dnslb.api.codec import to_time
+from dnslb.api.report import available_fraction
 from dnslb.api.server_names import (
     NO_SERVER_NAMES,
     group_by_server,
@@ -96,7 +97,7 @@ def _summarize(
     return {
         "address": records[0].address,
         "names": len({record.lb for record in records}),
-        "available": round(1 - seconds["down"] / known_s, 6) if known_s else None,
+        "available": available_fraction(known_s - seconds["down"], seconds["down"]),
         "up_seconds": round(seconds["up"], 3),
         "partly_down_seconds": round(seconds["partly-down"], 3),
         "down_seconds": round(seconds["down"], 3),

@@ -103,12 +103,6 @@ class AvailabilityStats:
     _current_outage_s: float = 0.0
 
     @property
-    def uptime_ratio(self) -> float | None:
-        """Uptime as a fraction of the time spent up or down; None if there is no such time."""
-        known_s = self.up_s + self.down_s
-        return self.up_s / known_s if known_s else None
-
-    @property
     def median_withdrawal_s(self) -> float | None:
         """The median time from failure to withdrawal; None if there were no withdrawals."""
         if not self.withdrawals_s:
