@@ -41,6 +41,8 @@ class Day(NamedTuple):
     down_s: float = 0.0
     no_data_s: float = 0.0
     outages: tuple[DayOutage, ...] = ()
+    is_outdated: bool = False
+    """Whether an outage has begun or ended since the report; see `history_lag`."""
 
 
 UP_DAY = Day("up", up_s=DAY_S)

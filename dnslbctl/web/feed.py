@@ -30,7 +30,7 @@ class Feed:
 
     def view(self, offline: str = "") -> View:
         """Return the current state. Its model changes when `follow` is resumed."""
-        return View(self._model, self._history.state, self._updated_s, offline)
+        return View(self._model, self._history.compare_with(self._model), self._updated_s, offline)
 
     def follow(self) -> Iterator[View]:
         """Yield a view every `RENDER_INTERVAL_S`, and at once when the connection changes.

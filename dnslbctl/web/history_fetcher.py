@@ -13,12 +13,15 @@ from dnslb.api.codec import to_time
 from dnslbctl.client import Client, Failed, query
 from dnslbctl.state.viewmodel import ViewModel
 from dnslbctl.web.days import DAY_S, History, extend_history, first_day_at
+from dnslbctl.web.history_lag import mark_outdated
 from dnslbctl.web.view import HistoryState
 
 AFTER_CHANGE_S = 15.0
 """How long the journal can take to record a change of health."""
 SETTLED_S = 90.0
 """How long the report can take to tell a clean failover from a name that is partly down."""
+INTERVAL_WHILE_OUTDATED_S = 15.0
+"""Limits the daemon's cost while the history keeps contradicting the state of some name."""
 INTERVAL_DURING_OUTAGE_S = 60.0
 INTERVAL_S = 600.0
 INCOMPLETE_KEPT_S = 3600.0
@@ -42,6 +45,7 @@ class HistoryFetcher:
         self._health: object = None
         self._due_after_change_s = math.inf
         self._settled_s = 0.0
+        self._is_outdated = False
         self._incomplete_since_s: float | None = None
         """When the first report arrived that lacked some of the data in `state`."""
 
@@ -62,6 +66,14 @@ class HistoryFetcher:
             self._requested_s = now_s
             self._pending = self._request(client, now_s)
 
+    def compare_with(self, model: ViewModel) -> HistoryState:
+        """Return `state` with the outdated names marked. Any such name hastens the next report."""
+        if self.state.history is None:
+            return self.state
+        history = mark_outdated(self.state.history, model)
+        self._is_outdated = history is not self.state.history
+        return self.state._replace(history=history)
+
     def _is_due(self, model: ViewModel, now_s: float) -> bool:
         if self._requested_s is None or now_s // DAY_S != self._requested_s // DAY_S:
             return True
@@ -69,6 +81,8 @@ class HistoryFetcher:
             return True
         has_outage = model.status["loadbalancers"]["down"] or model.status["dead_in_dns"]["names"]
         interval_s = INTERVAL_DURING_OUTAGE_S if has_outage or self.state.problem else INTERVAL_S
+        if self._is_outdated:
+            interval_s = INTERVAL_WHILE_OUTDATED_S
         return not 0 <= now_s - self._requested_s < interval_s
 
     def _request(self, client: Client, now_s: float) -> Future[_Fetched]:

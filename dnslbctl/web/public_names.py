@@ -74,12 +74,12 @@ def _without_provider(lb_name: str) -> str:
 
 def _public_name(lb: BalancerModel, now_s: float) -> PublicName:
     window = lb.head.get("maintenance")
-    state = "maintenance" if window and window["active"] else _health_for_clients(lb, now_s)
+    state = "maintenance" if window and window["active"] else health_for_clients(lb, now_s)
     times = (window["starts_at"], window["expires_at"]) if window else None
     return PublicName(_without_provider(lb.name), state, lb.name, times)
 
 
-def _health_for_clients(lb: BalancerModel, now_s: float) -> str:
+def health_for_clients(lb: BalancerModel, now_s: float) -> str:
     """Return the state that the outage report will have. A completed failover does not show."""
     if lb.head["state"] in ("down", "unknown"):
         return lb.head["state"]

@@ -14,6 +14,7 @@ from dnslb.api.codec import to_time
 from dnslb.api.text import and_more
 from dnslbctl.text.output import duration_text, sanitize
 from dnslbctl.web.days import DAY_COUNT, DAY_S, Day, DayOutage, History
+from dnslbctl.web.html.document import utc_text
 
 OUTAGES_PER_DAY_MAX = 5
 CAUSE_LENGTH_MAX = 160
@@ -27,9 +28,11 @@ _LABEL_BY_KIND = {
 }
 
 
-def bar(name: str, days: Sequence[Day], *, with_causes: bool) -> h.Element:
+def bar(name: str, days: Sequence[Day], until_s: float, *, with_causes: bool) -> h.Element:
     notes = {
-        index: lines for index, day in enumerate(days) if (lines := _day_lines(day, with_causes))
+        index: lines
+        for index, day in enumerate(days)
+        if (lines := _day_lines(day, until_s, with_causes))
     }
     return h.div(
         ".bar",
@@ -48,7 +51,7 @@ def legend(history: History) -> h.Element:
     """Explain the kinds of days. The script takes their labels and the first date from here."""
     first_date = to_time(history.first_day * DAY_S)[:10]
     return h.div("#legend", data_first_date=first_date)[
-        h.span[f"Days from {first_date} to {to_time(history.until_s)[:10]}, in UTC"],
+        h.span[f"Days and uptime from {first_date} until {utc_text(history.until_s)}"],
         (
             h.span(data_kind=letter)[h.i(class_=f"key-{letter}"), _LABEL_BY_KIND[kind]]
             for kind, letter in _LETTER_BY_KIND.items()
@@ -68,13 +71,15 @@ def _gradients(days: Sequence[Day]) -> str:
     return ";".join(f"--{letter}:{','.join(stops)}" for letter, stops in stops_by_letter.items())
 
 
-def _day_lines(day: Day, with_causes: bool) -> list[str]:
+def _day_lines(day: Day, until_s: float, with_causes: bool) -> list[str]:
     """Describe a day, unless its kind says everything."""
+    if day.is_outdated:
+        return ["the state has changed; this day is being updated"]
     if not day.outages and day.no_data_s < 1:
         return []
     longest = sorted(day.outages, key=lambda outage: (outage.kind != day.kind, -outage.seconds))
     shown = sorted(longest[:OUTAGES_PER_DAY_MAX], key=lambda outage: outage.since_s)
-    lines = [_outage_line(outage, with_causes) for outage in shown]
+    lines = [_outage_line(outage, until_s, with_causes) for outage in shown]
     if len(shown) < len(day.outages):
         lines.append(and_more(len(day.outages) - len(shown), before=""))
     if day.no_data_s >= 1:
@@ -84,11 +89,11 @@ def _day_lines(day: Day, with_causes: bool) -> list[str]:
     return lines
 
 
-def _outage_line(outage: DayOutage, with_cause: bool) -> str:
+def _outage_line(outage: DayOutage, until_s: float, with_cause: bool) -> str:
     start = to_time(outage.since_s)[11:16]
     text = f"{start} {_LABEL_BY_KIND[outage.kind]} for {duration_text(outage.seconds)}"
     if outage.is_ongoing:
-        text += " so far"
+        text += f", ongoing at {to_time(until_s)[11:19]}"
     if not (with_cause and outage.cause):
         return text
     ellipsis = "…" if len(outage.cause) > CAUSE_LENGTH_MAX else ""

@@ -87,10 +87,9 @@ class NameList:
         cached = self._uptime_by_lb.get(row.lb)
         if cached is not None and cached.days is days:
             return cached
-        bar = bars.bar(row.name, days, with_causes=self._with_causes)
-        return _Uptime(
-            days, Markup(h.fragment[bar, h.span(".uptime")[format_percentage(availability(days))]])
-        )
+        bar = bars.bar(row.name, days, history.until_s, with_causes=self._with_causes)
+        text = "updating" if days[-1].is_outdated else format_percentage(availability(days))
+        return _Uptime(days, Markup(h.fragment[bar, h.span(".uptime")[text]]))
 
     def _row(self, row: NameRow) -> str:
         uptime = self._uptime_by_lb.get(row.lb)
