@@ -8,7 +8,7 @@ from dnslb.decide.events_and_actions import EndpointsDiscovered
 from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import ANY_ADDRESS, EndpointSource, LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import Target
-from tests.decide.controller_sim import make_balancer, make_endpoint
+from tests.decide.controller_sim import make_endpoint
 from tests.decide.overrides.harness import (
     API,
     WWW,
@@ -18,25 +18,7 @@ from tests.decide.overrides.harness import (
     settle,
     start,
 )
-
-WEB1 = ("192.0.2.1", "2001:db8::1")
-WEB2 = ("192.0.2.2", "2001:db8::2")
-NEW = ("192.0.2.9", "2001:db8::9")
-
-
-def named(name, **addresses_by_server):
-    pairs = tuple(
-        (a, server) for server, addresses in addresses_by_server.items() for a in addresses
-    )
-    urls = (f"tcp://[{a}]:80" if ":" in a else f"tcp://{a}:80" for a, _ in pairs)
-    return replace(make_balancer(name, *urls), server_names=pairs)
-
-
-BOTH = named(WWW, web1=WEB1, web2=WEB2)
-
-
-def published(sim, name=WWW):
-    return {*sim.dns(name), *sim.dns(name, "AAAA")}
+from tests.decide.overrides.named_servers import BOTH, NEW, WEB1, WEB2, named, published
 
 
 @pytest.fixture

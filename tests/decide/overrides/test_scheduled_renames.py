@@ -3,14 +3,7 @@
 import pytest
 
 from tests.decide.overrides.harness import WWW, reload, start
-from tests.decide.overrides.test_named_servers import (
-    BOTH,
-    NEW,
-    WEB1,
-    WEB2,
-    named,
-    published,
-)
+from tests.decide.overrides.named_servers import BOTH, NEW, WEB1, WEB2, named, published
 
 RENAMED = named(WWW, app1=WEB1, web2=WEB2)
 LEAD_S = 600
