@@ -203,3 +203,15 @@ def test_flapping_address_is_reported():
         sim.vote_all({A: state})
         sim.wait(5)
     assert flapping_message(sim.status) == {"addresses": 1, "servers": 1, "name": WWW, "address": A}
+
+
+@pytest.mark.parametrize("name_count", [2, 40])
+def test_advice_for_several_names_behind_a_drain_restores_them_all(name_count):
+    names = [f"n{index}.example.org" for index in range(name_count)]
+    sim = ControllerSim(settings(*(make_balancer(name, A, B) for name in names))).start()
+    sim.vote_all("up")
+    sim.wait(70)
+    assert sim.command("drain", A).ok
+    sim.vote_all({B: "down"})
+    (outage_alert,) = [alert for alert in displayed_alerts(sim) if alert["severity"] == "critical"]
+    assert f"run dnslbctl clear {A}; " in outage_alert["next"]
