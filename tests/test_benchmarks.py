@@ -4,12 +4,15 @@ import json
 import os
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import pytest
 
 from tests.bench.bench_interfaces import make_table
 from tests.bench.catalog import PATH_BY_BENCHMARK
+from tests.bench.interfaces.installation import Unsupported
 from tests.bench.interfaces.meter import Cost
+from tests.bench.interfaces.trial import Trial
 from tests.programs import require_program
 from tests.repository import ROOT
 from tests.system.faults.network import require_namespaces
@@ -86,6 +89,19 @@ def test_interfaces_compares_the_cpu_time_of_client_and_daemon_together():
     _, reload, healthz = make_table("6 names", costs, baseline_costs).rows
     assert reload == ["reload", "0.100 + 0.400", "9.00 s", "0.500 + 1.500", "1.00 s", "0.25"]
     assert healthz[-1] == ""
+
+
+def test_interfaces_skips_a_missing_command_only_for_the_baseline():
+    def run_missing_command():
+        raise Unsupported("unknown command 'names'")
+
+    site = SimpleNamespace(daemon_cpu_s=lambda: 0.0)
+    with pytest.raises(Unsupported):
+        Trial("dnslb", site, 1, is_baseline=False).measure_query("names", run_missing_command)
+    baseline = Trial("baseline", site, 1, is_baseline=True)
+    baseline.measure_query("names", run_missing_command)
+    _, row = make_table("6 names", {"names": Cost(0.1, 0.4, 9.0)}, baseline.cost_by_row).rows
+    assert row[3:] == ["-", "-", ""]
 
 
 @pytest.mark.long

@@ -25,7 +25,8 @@ all names are in one zone. With --zones, each has its own. --rows selects groups
 
 A row includes the work that the daemon does after its response, but not what an idle daemon uses
 meanwhile. In a cluster, commands go to the leader, and the daemon's CPU time is that of all
-members. The releases take turns, so that other load affects them alike.
+members. The releases take turns, so that other load affects them alike. The baseline skips the
+rows of the commands and routes that it lacks.
 """
 
 import argparse
@@ -107,11 +108,13 @@ def measure(
             site = Installation(
                 stack, packages, size, member_count, has_own_servers=options.own_servers
             )
-            trials.append(Trial(f"{title}, {size}", site, options.idle))
+            trials.append(
+                Trial(f"{title}, {size}", site, options.idle, is_baseline=packages != ROOT)
+            )
         for group, measure_group in MEASURE_BY_GROUP.items():
             if group in options.rows or group in ALWAYS_MEASURED:
                 for trial in trials:
-                    with trial.site.netns.inside():
+                    with trial.site.netns.inside(), trial.skipping_unsupported(group):
                         measure_group(trial)
         return [trial.cost_by_row for trial in trials]
 
@@ -125,7 +128,9 @@ def make_table(
     rows = []
     for label, cost in costs.items():
         row = [label, *format_cost(cost)]
-        if baseline_costs is not None:
+        if baseline_costs is not None and label not in baseline_costs:
+            row += ["-", "-", ""]
+        elif baseline_costs is not None:
             baseline = baseline_costs[label]
             is_comparable = baseline.cpu_s >= COMPARABLE_S_MIN
             ratio = f"{cost.cpu_s / baseline.cpu_s:.2f}" if is_comparable else ""

@@ -1,6 +1,7 @@
 """One release of dnslb with zone files and three servers, in a network namespace of its own."""
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -34,6 +35,10 @@ SCRIPT_BY_PROGRAM = {
     "python": "pass",
 }
 """The code of the console scripts. "python" only starts the interpreter, for comparison."""
+
+
+class Unsupported(SystemExit):
+    """The release lacks a command, an option or a route."""
 
 
 class Installation:
@@ -150,7 +155,9 @@ class Installation:
             if process.returncode != exit_code:
                 output.seek(0)
                 text = output.read().decode()[-2000:]
-                raise SystemExit(f"{' '.join(words)} exited with {process.returncode}:\n{text}")
+                is_unknown = re.search("unknown (command|option)", text)
+                error = Unsupported if is_unknown else SystemExit
+                raise error(f"{' '.join(words)} exited with {process.returncode}:\n{text}")
 
     def start(self) -> None:
         """Start all members, and wait until one leads and all names are healthy and published."""

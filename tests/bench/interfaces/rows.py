@@ -10,7 +10,7 @@ from http.client import HTTPConnection
 from dnslb.api.codec import encode, to_time
 from dnslb.journal.outages.store import DIRECTORY as OUTAGE_DIRECTORY
 from tests.bench.interfaces.console import measure_console
-from tests.bench.interfaces.installation import ADDRESS_BY_SERVER, WAIT_S_MAX
+from tests.bench.interfaces.installation import ADDRESS_BY_SERVER, WAIT_S_MAX, Unsupported
 from tests.bench.interfaces.meter import average
 from tests.bench.interfaces.outage_year import DAY_S, write_year
 from tests.bench.interfaces.trial import SERVER, Trial
@@ -195,7 +195,8 @@ def _request(trial: Trial, target: str, body: object = None) -> None:
         response = connection.getresponse()
         data = response.read()
     if response.status != 200:
-        raise SystemExit(f"{target} returned {response.status}: {data[:2000]!r}")
+        error = Unsupported if response.status in (400, 404) else SystemExit
+        raise error(f"{target} returned {response.status}: {data[:2000]!r}")
 
 
 def measure_reload(trial: Trial) -> None:

@@ -1,8 +1,9 @@
 """Collects the rows of one installation."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
-from tests.bench.interfaces.installation import Installation
+from tests.bench.interfaces.installation import Installation, Unsupported
 from tests.bench.interfaces.meter import Cost, Meter, finished_children_cpu_s
 from tests.bench.output import print_progress
 
@@ -14,7 +15,8 @@ SERVER = "web2"
 
 
 class Trial:
-    def __init__(self, title: str, site: Installation, idle_s: float) -> None:
+    def __init__(self, title: str, site: Installation, idle_s: float, *, is_baseline: bool) -> None:
+        self._is_baseline = is_baseline
         self._title = title
         self.site = site
         self.idle_s = idle_s
@@ -28,15 +30,27 @@ class Trial:
         self.cost_by_row[row] = cost
         print_progress(f"{self._title}, {row}: {cost.client_s:.3f} + {cost.daemon_s:.3f} CPU-s")
 
+    @contextmanager
+    def skipping_unsupported(self, row: str) -> Iterator[None]:
+        """Leave the block if the baseline lacks what it measures. This release must have it all."""
+        try:
+            yield
+        except Unsupported:
+            if not self._is_baseline:
+                raise
+            print_progress(f"{self._title}, {row}: skipped, because this release lacks it")
+
     def measure_change(self, row: str, change: Callable[[], object]) -> None:
-        self.record(row, self.meter.measure(change))
+        with self.skipping_unsupported(row):
+            self.record(row, self.meter.measure(change))
 
     def measure_query(self, row: str, query: Callable[[], object]) -> None:
         """Record the cheapest of several runs of an action that changes nothing."""
-        costs = [self.meter.measure(query, settles=False)]
-        while len(costs) < REPEAT_COUNT and costs[0].cpu_s < REPEATED_S_MAX:
-            costs.append(self.meter.measure(query, settles=False))
-        self.record(row, min(costs, key=lambda cost: cost.cpu_s))
+        with self.skipping_unsupported(row):
+            costs = [self.meter.measure(query, settles=False)]
+            while len(costs) < REPEAT_COUNT and costs[0].cpu_s < REPEATED_S_MAX:
+                costs.append(self.meter.measure(query, settles=False))
+            self.record(row, min(costs, key=lambda cost: cost.cpu_s))
 
     def measure_commands(self, *commands: str, exit_code: int = 0) -> None:
         """Measure commands that change nothing, each in a row of the same name."""

@@ -69,6 +69,7 @@ def _get(connection: HTTPConnection) -> bytes:
 
 
 def measure_web(trial: Trial) -> None:
+    trial.run("dnslbctl web --help")  # Raises `Unsupported` in a release without the command.
     duration_s = min(trial.idle_s, IDLE_S_MAX)
     with ExitStack() as stack:
         web = WebProcess(stack, trial.site)
