@@ -79,7 +79,9 @@ def _dispatch(cmdline: Invocation) -> int:
     except Failed as error:
         lines = str(error).split("\n")
         lines[0] = f"dnslbctl: {lines[0]}"
-        sys.stderr.write("".join(f"{output.sanitize(line)}\n" for line in lines))
+        width = streams.terminal_width(sys.stderr)
+        lines = [part for line in lines for part in output.wrap_message(line, width)]
+        sys.stderr.write("".join(f"{line}\n" for line in lines))
         return error.exit_code
 
 

@@ -172,15 +172,15 @@ def _server_candidates(endpoints: Sequence[messages.Endpoint]) -> dict[str, str]
 
 
 def _overridden_candidates(api_get: Get) -> dict[str, str]:
-    """Return the subjects of drains and forces, and their named servers."""
+    """Return the subjects of drains, scheduled drains and forces, and their named servers."""
     endpoints = api_get("/endpoints").value
     servers = _server_candidates([e for e in endpoints if e["override"]])
+    labels = {**OVERRIDE_LABELS, "scheduled-drain": "scheduled drain"}
+    # Windows are listed last, so in reverse an override in effect replaces their description.
     return servers | {
-        override["subject"].removesuffix(
-            "."
-        ): f"{OVERRIDE_LABELS[override['kind']]}: {override['reason']}"
-        for override in api_get("/overrides").value
-        if override["kind"] in OVERRIDE_LABELS
+        entry["subject"].removesuffix("."): f"{labels[entry['kind']]}: {entry['reason']}"
+        for entry in reversed(api_get("/overrides").value)
+        if entry["kind"] in labels
     }
 
 

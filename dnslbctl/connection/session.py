@@ -73,10 +73,7 @@ class CommandSession:
     @property
     def terminal(self) -> Terminal:
         """The output's current capabilities, detected each time because windows can be resized."""
-        try:
-            width = os.get_terminal_size(sys.stdout.fileno()).columns or 80
-        except OSError, ValueError:
-            width = None  # the output is a pipe or a file
+        width = streams.terminal_width(sys.stdout)
         return output.Terminal.detect(os.environ, width=width, encoding=sys.stdout.encoding)
 
     @property

@@ -66,9 +66,15 @@ def _shorten_columns(
     columns["IN DNS"] = [servers_cell(row, servers_room) for row in rows]
     if "LABELS" in columns:
         labels_room = max(room - width_of("IN DNS"), len("LABELS"))
-        columns["LABELS"] = [
-            (_cut(text, labels_room, terminal), tone) for text, tone in columns["LABELS"]
-        ]
+        texts = [text for text, _ in columns["LABELS"]]
+        if max(map(display_width, texts)) > labels_room:
+            texts = [label_values(row) or "-" for row in rows]
+        columns["LABELS"] = [(_cut(text, labels_room, terminal), "dim") for text in texts]
+
+
+def label_values(row: messages.Name) -> str:
+    """Return the labels for a narrow column: without their keys, which most names share."""
+    return ",".join(row["labels"].values())
 
 
 def _cut(text: str, width: int, terminal: Terminal) -> str:

@@ -6,6 +6,7 @@ are never truncated.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
+lazy from re import sub
 lazy from unicodedata import combining, east_asian_width
 
 from dnslb.api.codec import from_time
@@ -41,6 +42,8 @@ _SYMBOLS = {
 }
 """Each symbol in Unicode and in ASCII."""
 _LAST_COLUMN_WIDTH_MIN = 28
+_COMMAND_PATTERN = r"(?<=run )dnslbctl (?:'[^']*'|[^;,.]|[,.](?! ))*"
+"""A suggested command, up to the end of its clause."""
 
 
 class Terminal:
@@ -246,6 +249,20 @@ def paragraph(text: str, terminal: Terminal, indent: int = 0, first_prefix: str 
     first_line, *extra_lines = wrap(text, max(width, 20)) if terminal.width else [text]
     margin = " " * indent
     return [(first_prefix or margin) + first_line, *(margin + line for line in extra_lines)]
+
+
+def wrap_message(text: str, width: int | None) -> list[str]:
+    """Escape a line of a reply or an error, and wrap it between words if it exceeds `width`.
+
+    A suggested command stays on one line, because a pasted half could do something else.
+    """
+    text = sanitize(text)
+    if width is None or display_width(text) <= width:
+        return [text]
+    margin = " " * (len(text) - len(text.lstrip()))
+    # Escaped text has no NUL, so that can stand for the spaces within a command.
+    text = sub(_COMMAND_PATTERN, lambda command: command[0].replace(" ", "\0"), text)
+    return [margin + line.replace("\0", " ") for line in wrap(text, width - len(margin))]
 
 
 def table(

@@ -5,6 +5,7 @@ import sys
 from _thread import RLock  # Importing `threading` for this would slow down every command.
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
+lazy from typing import TextIO
 
 
 class TransientLine:
@@ -50,6 +51,14 @@ def write_bytes(data: bytes) -> None:
         sys.stdout.flush()
         sys.stdout.buffer.write(data)
         sys.stdout.buffer.flush()
+
+
+def terminal_width(stream: TextIO) -> int | None:
+    """Return the width of the terminal that a stream writes to; None for a pipe or a file."""
+    try:
+        return os.get_terminal_size(stream.fileno()).columns or 80
+    except OSError, ValueError:
+        return None
 
 
 def stdout_is_stderr() -> bool:
