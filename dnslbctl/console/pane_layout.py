@@ -36,8 +36,8 @@ from dnslbctl.render.headline import headline
 from dnslbctl.render.overview import (
     client_impact_lines,
     drained_servers_lines,
-    maintenance_lines,
     overview,
+    planned_work_lines,
     shared_servers_lines,
 )
 from dnslbctl.state.balancer_model import RowKey
@@ -341,14 +341,16 @@ class PaneLayout:
         return [*status_lines, *self._impact_lines(), *self._overview_lines()]
 
     def _overview_lines(self) -> list[Line]:
-        return overview(self._model, self._formatter, is_stale=bool(self._feed.offline))
+        """Return the lines that follow the selected alert, whose next step must stay visible."""
+        lines = overview(self._model, self._formatter, is_stale=bool(self._feed.offline))
+        return [*planned_work_lines(self._model), *lines]
 
     def _impact_lines(self) -> list[Line]:
         is_stale = bool(self._feed.offline)
         impact_lines = client_impact_lines(self._model, self._formatter, is_stale=is_stale)
         drained_lines = drained_servers_lines(self._model, self._formatter)
         server_lines = shared_servers_lines(self._model)
-        return [*impact_lines, *server_lines, *maintenance_lines(self._model), *drained_lines]
+        return [*impact_lines, *server_lines, *drained_lines]
 
     def detail_page_lines(self, pane: str, key: Any) -> list[Line]:
         """Return the full-page details of a row, which for a member include its hidden columns."""

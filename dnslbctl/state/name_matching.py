@@ -10,6 +10,14 @@ NAMES_LISTED_MAX = 20
 SIMILARITY_MIN = 0.6
 
 
+class AmbiguousName(Refused):
+    """A partial name matches several ``names``."""
+
+    def __init__(self, text: str, names: list[str]) -> None:
+        super().__init__(f"{text} is ambiguous; it matches {format_candidates(names)}")
+        self.names = names
+
+
 def is_endpoint(text: str) -> bool:
     """Return whether `text` is an address, URL or site rather than a load balancer name.
 
@@ -22,7 +30,7 @@ def resolve_partial_name(text: str, names: Iterable[str]) -> str | None:
     """Return the one name that a partial name refers to, or None if nothing matches.
 
     Names whose first label is `text` take precedence over names that merely contain it. Raises
-    `Refused` if several match; the same name at several providers counts as one.
+    `AmbiguousName` if several match; the same name at several providers counts as one.
     """
     text = text.casefold().rstrip(".")
     all_names = sorted(set(names))
@@ -31,7 +39,7 @@ def resolve_partial_name(text: str, names: Iterable[str]) -> str | None:
     if len(matches) > 1 and len(base_names := {name.partition("@")[0] for name in matches}) == 1:
         return base_names.pop()
     if len(matches) > 1:
-        raise Refused(f"{text} is ambiguous; it matches {format_candidates(matches)}")
+        raise AmbiguousName(text, matches)
     return matches[0] if matches else None
 
 

@@ -10,6 +10,7 @@ from functools import partial
 from dnslbctl.console.forms.base import Command, FormEvaluation
 from dnslbctl.console.forms.overrides import DRAIN_FIELDS, build_force_fields
 from dnslbctl.console.forms.preview import PreviewedForm, build_row_request
+from dnslbctl.console.forms.servers import with_ended_overrides
 from dnslbctl.state.balancer_model import RowKey
 from dnslbctl.state.server_index import ServerKey
 from dnslbctl.state.viewmodel import ViewModel
@@ -69,6 +70,12 @@ class BulkServerForm(BulkOverrideForm):
     def preview_commands(self, values: Mapping[str, str]) -> Sequence[Command]:
         kind = values.get("kind", self.kind)
         return [{"kind": kind, "subjects": [server]} for server in self.servers]
+
+    def evaluate(self, values: Mapping[str, str], model: ViewModel) -> FormEvaluation:
+        evaluation = super().evaluate(values, model)
+        if self.kind == "clear":
+            return with_ended_overrides(evaluation, self.servers, model)
+        return evaluation
 
     def describe_target(self, model: ViewModel) -> tuple[Line, ...]:
         servers_text = f": {address_list(self.servers, 3)}"

@@ -160,7 +160,7 @@ def tab_counts(formatter: RowFormatter) -> dict[str, tuple[str, Span]]:
 def build_banner(fmt: RowFormatter, disconnection: Disconnection | None) -> Span | None:
     """Return the banner for conditions that must not be missed, with client impact first."""
     condition_banner = _condition_banner(fmt, disconnection)
-    if disconnection is not None or not (impact := client_impact_banner(fmt.model.status, fmt)):
+    if disconnection is not None or not (impact := client_impact_banner(fmt.model, fmt)):
         return condition_banner
     return f"{impact} {condition_banner[0]}" if condition_banner else impact, "bad"
 

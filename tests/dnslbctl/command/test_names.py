@@ -88,6 +88,8 @@ def test_name_with_a_note_comes_first_unless_sorted_by_name(served):
         (["--label", "customer=[b]Müller[/]"], [0]),
         (["--state", "down,unknown"], []),
         (["n003"], [3]),
+        (["n00"], [0, 1, 2, 3]),
+        (["n00", "--label", "tier=gold"], [0, 2]),
         (["web2", "--state", "healthy"], [0, 1, 2, 3]),
     ],
 )
@@ -150,7 +152,7 @@ def test_narrow_terminal_has_one_line_for_each_healthy_name(served, cli, monkeyp
     lines = cli.ctl("names")[1].splitlines()
     assert lines[:2] == [
         "NAME              STATE      IN DNS          CERT  LABELS",
-        "n000.example.org  ✓ healthy  web1 web2 web3  62d   customer=[b]Müller[/…",
+        "n000.example.org  ✓ healthy  web1 web2 web3  62d   [b]Müller[/],gold",
     ]
     assert len(lines) == 41
     assert max(map(display_width, lines)) <= 72
@@ -160,3 +162,15 @@ def test_labels_are_completed(served):
     get = Client(str(served.daemon.path), 10.0).get
     candidates = complete_words(["names", "--label", "customer=c1,ti"], lambda _: get)
     assert candidates == ["customer=c1,tier=gold", "customer=c1,tier=silver"]
+
+
+@pytest.mark.parametrize("name_count", [12])
+def test_partial_name_lists_only_its_matches(served, cli):
+    assert numbers_of(json.loads(cli.ctl("names", "--json", "n01")[1])) == [10, 11]
+
+
+def test_server_with_a_scheduled_drain_is_completed_for_clear(served):
+    served.sim.command("drain", "web3", starts_wall=NOW_WALL + 900, expires_wall=NOW_WALL + 990)
+    served.daemon.fake_ops.set_status(served.sim.status)
+    get = Client(str(served.daemon.path), 10.0).get
+    assert complete_words(["clear", "w"], lambda _: get) == ["web3\tscheduled drain: test"]
