@@ -78,6 +78,8 @@ class ZoneContents:
     """See `ZoneReading.is_proxy_paused`."""
     replica_cache_s: int = 0
     """See `ZoneReading.replica_cache_s`."""
+    unserved_attributes: Mapping[RRsetKey, RecordAttributes] = field(default_factory=dict)
+    """The attributes of records that the service stores, but that are not in ``records``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -184,7 +186,9 @@ class ZoneSnapshot:
         attributes_by_key = {}
         for key in keys:
             records = self._records.get(key, ())
-            if by_value := {r.value: r.attributes for r in records if r.attributes is not None}:
+            by_value = dict(self.contents.unserved_attributes.get(key, ()))
+            by_value |= {r.value: r.attributes for r in records if r.attributes is not None}
+            if by_value:
                 attributes_by_key[key] = tuple(sorted(by_value.items()))
         return attributes_by_key
 

@@ -38,6 +38,14 @@ class ApiRecordContent(msgspec.Struct, frozen=True):
     disabled: bool = False
 
 
+class ApiComment(msgspec.Struct, frozen=True):
+    """One comment of an RRset."""
+
+    content: str
+    account: str = ""
+    modified_at: int = 0
+
+
 class ApiRRset(msgspec.Struct, frozen=True):
     """An RRset in the PowerDNS API. It has no records if only comments are stored for it."""
 
@@ -45,6 +53,7 @@ class ApiRRset(msgspec.Struct, frozen=True):
     type: str
     ttl: int
     records: tuple[ApiRecordContent, ...] = ()
+    comments: tuple[ApiComment, ...] = ()
 
     @property
     def values(self) -> list[str]:

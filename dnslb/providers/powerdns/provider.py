@@ -8,8 +8,9 @@ import trio
 
 from dnslb.errors import ProviderError, ProviderRefusal
 from dnslb.model.balancers.loadbalancer import address_of
+from dnslb.model.cname import ADDRESS_RTYPES, CNAME
 from dnslb.model.dns.readiness import Blocker
-from dnslb.model.dns.records import Capabilities, RRsetKey, next_serial
+from dnslb.model.dns.records import Capabilities, RecordAttributes, RRsetKey, next_serial
 from dnslb.net.clock import Clock
 from dnslb.net.system.file_io_timeouts import SecretFile
 from dnslb.net.tls import TlsFiles
@@ -45,6 +46,8 @@ NOTIFY_WAIT_S_MAX = 1.0
 
 PowerDNS resolves the zone's name servers before it responds, and continues even if we stop waiting.
 """
+_WAS_DISABLED = '{"disabled":true}'
+"""The stored attributes of a disabled record, which a withdrawal disables again."""
 
 
 class PowerDnsService:
@@ -136,6 +139,7 @@ class PowerDnsService:
             wildcards=reading.wildcards,
             no_cname=reading.cname_blockers,
             replica_cache_s=await self._replica_cache.duration_s(reading.zone),
+            unserved_attributes=_disabled_attributes(reading.zone, names),
         )
 
     async def try_edits(
@@ -157,7 +161,12 @@ class PowerDnsService:
         api_zone = contents.service_data
         assert isinstance(api_zone, ApiZone)
         by_key = {(normalize_name(rrset.name), rrset.type): rrset for rrset in api_zone.rrsets}
-        patch_entries = [_build_patch_entry(edit, by_key.get(edit.key)) for edit in edits]
+        cname_names = {edit.key.name for edit in edits if edit.key.rtype == CNAME}
+        swapped_names = cname_names & {e.key.name for e in edits if e.key.rtype in ADDRESS_RTYPES}
+        patch_entries = [
+            _build_patch_entry(edit, by_key.get(edit.key), is_swap=edit.key.name in swapped_names)
+            for edit in edits
+        ]
         soa = by_key.get((zone, "SOA"))
         if api_zone.is_primary and not api_zone.raises_serial and soa and soa.values:
             patch_entries.append(_build_serial_entry(soa, api_zone.edited_serial))
@@ -198,8 +207,27 @@ def _build_serial_entry(soa: ApiRRset, served_serial: int | None) -> dict[str, o
     return _build_patch_entry(edit, None)
 
 
-def _build_patch_entry(edit: RRsetEdit, old_rrset: ApiRRset | None) -> dict[str, object]:
-    """Return the PATCH entry for ``edit``, which keeps the disabled records of ``old_rrset``."""
+def _disabled_attributes(zone: ApiZone, names: Collection[str]) -> dict[RRsetKey, RecordAttributes]:
+    """Return the attributes of the disabled address records at ``names``."""
+    return {
+        RRsetKey(name, rrset.type): tuple(
+            (address, _WAS_DISABLED)
+            for rr in rrset.records
+            if rr.disabled and (address := address_of(rr.content, rrset.type))
+        )
+        for rrset in zone.rrsets
+        if rrset.type in ADDRESS_RTYPES and (name := normalize_name(rrset.name)) in names
+    }
+
+
+def _build_patch_entry(
+    edit: RRsetEdit, old_rrset: ApiRRset | None, *, is_swap: bool = False
+) -> dict[str, object]:
+    """Return the PATCH entry for ``edit``, which keeps disabled records and comments.
+
+    ``is_swap`` means that the name changes between addresses and a CNAME. Its old RRset is then
+    deleted if possible, because PowerDNS may refuse to replace one beside the other type.
+    """
     name, rtype = edit.key
     values = [f'"{value}"' if rtype == "TXT" else value for value in edit.values]
     records = [ApiRecordContent(value) for value in values]
@@ -212,10 +240,20 @@ def _build_patch_entry(edit: RRsetEdit, old_rrset: ApiRRset | None) -> dict[str,
             for rr in old_rrset.records
             if rr.disabled and (address_of(rr.content, rtype) or rr.content) not in values
         ]
+        withdrawn = {record.value for record in edit.old_rrs}.difference(values)
+        records += [
+            ApiRecordContent(value, disabled=True)
+            for value, attributes in edit.attributes
+            if attributes == _WAS_DISABLED and value in withdrawn and not is_swap
+        ]
         ttl = edit.ttl if edit.values else old_rrset.ttl
     patch_entry: dict[str, object] = {"name": f"{name}.", "type": rtype, "changetype": "DELETE"}
     if records:
         patch_entry |= {"changetype": "REPLACE", "ttl": ttl, "records": records}
+    elif old_rrset is not None and old_rrset.comments and not is_swap:
+        # PowerDNS deletes the comments with the last record, unless the request repeats them.
+        comments = old_rrset.comments
+        patch_entry |= {"changetype": "REPLACE", "ttl": ttl, "records": [], "comments": comments}
     return patch_entry
 
 

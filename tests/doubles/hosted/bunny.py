@@ -1,7 +1,7 @@
 """bunny.net's API for DNS zones.
 
 As documented: a zone comes with all of its records, PUT adds a record, and POST edits one and needs
-its id in the body. Types are numbers. A record can be disabled, or use smart routing.
+its id in the body. Types are numbers. A record can be disabled, weighted or smart-routed.
 """
 
 import json
@@ -29,13 +29,15 @@ class Bunny(RecordService):
             case "PUT", ["dnszone", "1", "records"]:
                 rtype = _TYPE_BY_NUMBER[body["Type"]]
                 record = self.add_record(body["Name"], rtype, body["Value"], body["Ttl"])
+                record.weight = body.get("Weight", 0)
                 return Reply(201, _record_json(record))
             case "POST", ["dnszone", "1", "records", record_id]:
                 stored = _record_json(self.record_by_id(record_id))
                 require(body.get("Id") == stored["Id"], "the body needs the id")
                 for key in ("Name", "Type"):
                     require(body.get(key, stored[key]) == stored[key], f"wrong {key}")
-                self.edit_record(record_id, body["Value"], body["Ttl"])
+                record = self.edit_record(record_id, body["Value"], body["Ttl"])
+                record.weight = body.get("Weight", record.weight)
                 return Reply(204, "")
             case "DELETE", ["dnszone", "1", "records", record_id]:
                 self.remove_record(record_id)
@@ -50,6 +52,7 @@ def _record_json(record: Record) -> dict[str, Any]:
         "Type": _NUMBER_BY_TYPE[record.type],
         "Value": record.bare_value,
         "Ttl": record.ttl,
+        "Weight": record.weight,
         "Disabled": record.is_disabled,
         "SmartRoutingType": int(record.is_routed),
         "MonitorType": 0,

@@ -39,6 +39,7 @@ class Record:
     is_routed: bool = False
     """Whether the record uses the service's kind of alias or routing policy."""
     is_disabled: bool = False
+    weight: int = 0
 
     @property
     def bare_value(self) -> str:

@@ -278,6 +278,21 @@ async def test_vendor_type_that_answers_address_queries_blocks_its_name(
     assert harness.api.writes == []
 
 
+@pytest.mark.parametrize("returning", [(IP_1, IP_2), (IP_1,)], ids=["added", "replacing"])
+async def test_bunny_weight_survives_a_withdrawal_and_a_restart(
+    service_host: Host[Bunny], returning: tuple[str, ...]
+) -> None:
+    harness = service_host(Bunny())
+    weights = {IP_1: 30, IP_2: 70}
+    for record in harness.api.records:
+        record.weight = weights.get(record.value, 0)
+    await harness.publish(WWW, IP_2)
+    harness.restart()
+    await harness.publish(WWW, *returning)
+    records = [r for r in harness.api.records if (r.name, r.type) == ("www", "A")]
+    assert {r.value: r.weight for r in records} == {ip: weights[ip] for ip in returning}
+
+
 async def test_disabled_vendor_record_does_not_block_its_name(service_host: Host[Bunny]) -> None:
     harness = service_host(Bunny())
     harness.api.add_record("www", "PULLZONE", "elsewhere", 300).is_disabled = True

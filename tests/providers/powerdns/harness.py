@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from dnslb.model.dns.records import Plan, RRset, RRsetChange, RRsetKey
+from dnslb.model.dns.records import Plan, RecordAttributes, RRset, RRsetChange, RRsetKey
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from dnslb.providers.powerdns.provider import PowerDnsProvider, PowerDnsService
@@ -22,11 +22,20 @@ def provider(url: str, **options: Any) -> PowerDnsProvider:
 
 
 async def write_rrset(
-    dns_provider: PowerDnsProvider, old_rrset: RRset | None, new_rrset: RRset | None
+    dns_provider: PowerDnsProvider,
+    old_rrset: RRset | None,
+    new_rrset: RRset | None,
+    attributes: RecordAttributes = (),
 ) -> None:
     key = (old_rrset or new_rrset or NEW_RRSET).key
     plan = Plan(
-        ZONE, (RRsetChange(key, old_rrset, new_rrset, "a test", "health", "a test"),), TOKEN.term
+        ZONE,
+        (
+            RRsetChange(
+                key, old_rrset, new_rrset, "a test", "health", "a test", attributes=attributes
+            ),
+        ),
+        TOKEN.term,
     )
     prepared_write = await dns_provider.prepare(plan, TOKEN)
     try:

@@ -207,7 +207,7 @@ async def test_key_limited_to_the_records_of_a_zone_can_fail_over(
     ("rtype", "primary_ip", "standby_ip"),
     [("A", "192.0.2.1", "192.0.2.2"), ("AAAA", "2001:db8::1", "::2")],
 )
-async def test_disabled_standby_is_enabled_when_published(
+async def test_disabled_standby_is_enabled_only_while_published(
     pdns: Pdns, rtype: str, primary_ip: str, standby_ip: str
 ) -> None:
     pdns.add_zone(
@@ -215,9 +215,26 @@ async def test_disabled_standby_is_enabled_when_published(
     )
     key = RRsetKey(WWW, rtype)
     dns_provider = provider(pdns.url)
-    old_rrset = (await dns_provider.read(ZONE, NAMES)).rrsets[key]
-    await write_rrset(dns_provider, old_rrset, RRset(key, 60, (standby_ip,)))
+    reading = await dns_provider.read(ZONE, NAMES)
+    await write_rrset(dns_provider, reading.rrsets[key], RRset(key, 60, (standby_ip,)))
     assert pdns.records(ZONE)[key] == (60, [standby_ip])
+
+    restarted = provider(pdns.url)
+    standby_rrset = (await restarted.read(ZONE, NAMES)).rrsets[key]
+    await write_rrset(restarted, standby_rrset, reading.rrsets[key], reading.attributes[key])
+    assert pdns.records(ZONE)[key] == (60, [f"#{standby_ip}", primary_ip])
+
+
+@pytest.mark.slow
+async def test_comments_survive_the_deletion_of_the_last_record(pdns: Pdns) -> None:
+    comments = [{"content": "ticket 17", "account": "ops", "modified_at": 1_700_000_000}]
+    pdns.add_zone(ZONE, WWW_RRSET | {"comments": comments}, MARKER_RRSET)
+    await write_rrset(provider(pdns.url), OLD_RRSET, None)
+    reading = await provider(pdns.url).read(ZONE, NAMES)
+    assert (reading.rrsets, reading.blockers) == ({}, {})
+    await write_rrset(provider(pdns.url), None, NEW_RRSET)
+    (rrset,) = (r for r in pdns.call_api("GET", f"/{ZONE}.")["rrsets"] if r["name"] == f"{WWW}.")
+    assert rrset["comments"] == comments
 
 
 @pytest.mark.slow
