@@ -151,7 +151,7 @@ async def test_series_keeps_its_labels_on_every_member_until_the_incident_resolv
             ALL_DOWN_KEY[0],
             "all endpoints down",
             "www",
-            ALL_DOWN_KEY[0],
+            "all endpoints down (www)",
         )
     async with running_notifier(
         store, FakeLocalStore(), is_leader=False, config=config
