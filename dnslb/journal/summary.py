@@ -29,9 +29,9 @@ from dnslb.model.votes.availability import Withdrawal
 
 log = logging.getLogger(__name__)
 
-FORMAT_VERSION = 7
+FORMAT_VERSION = 8
 """Increase this whenever a summary of the same file would differ."""
-_PAUSE_S_MIN = 30.0
+_PAUSE_S_MIN = 5.0
 """A process that stands still for this long, as in a paused VM, has no data for that time."""
 
 type _EventRow = tuple[int, float, str, dict[str, Any]]

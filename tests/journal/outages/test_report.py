@@ -122,14 +122,15 @@ async def test_stopped_daemon_is_no_data_and_not_uptime(journal) -> None:
     assert (totals["up_seconds"], totals["no_data_seconds"], totals["no_data"]) == (100, 600, [])
 
 
-async def test_paused_process_is_no_data(journal) -> None:
+@pytest.mark.parametrize("paused_s", [6, 29, 600])
+async def test_paused_process_is_no_data(journal, paused_s) -> None:
     sim = start(journal)
-    sim.now = sim.now.advanced_by(600)
-    sim.feed(LoopStalled(600, sim.now.mono))
+    sim.now = sim.now.advanced_by(paused_s)
+    sim.feed(LoopStalled(paused_s, sim.now.mono))
     hold(sim, 30, "up")
     report = await report_of(sim, journal, since_wall=START_WALL)
     assert report["no_data"] == [
-        {"since": to_time(START_WALL + 70), "until": to_time(START_WALL + 670)}
+        {"since": to_time(START_WALL + 70), "until": to_time(START_WALL + 70 + paused_s)}
     ]
     rows, _ = await HistoryQueries(JournalArchive(journal)).query_availability(0, sim.now.wall, WWW)
     assert rows[0]["up_seconds"] == uptime_of(report, WWW)["up_seconds"] <= 100
