@@ -129,6 +129,8 @@ def settle_and_read_reasons(cluster: Cluster, barrier_reason: str) -> dict[str, 
     def try_refresh_reasons() -> bool:
         reasons_by_subject.clear()
         for override in cluster.ctl_json(cluster.leader(), "overrides"):
+            if override.get("suspended"):
+                continue  # A later force-up is in effect instead of this drain.
             reasons_by_subject[override["subject"].removeprefix("none://").partition(":")[0]] = (
                 override["reason"]
             )
