@@ -22,7 +22,7 @@ from dnslb.model.balancers.auto_checks import (
 )
 from dnslb.model.balancers.default_host import without_default_host
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
-from dnslb.model.checks.monitor import HTTP_PROTOCOLS, HostPort, Monitor
+from dnslb.model.checks.monitor import DEFAULT_INTERVAL_S, HTTP_PROTOCOLS, HostPort, Monitor
 from dnslb.model.grouping import group_by, group_pairs
 from dnslb.model.names import plain_name
 
@@ -69,16 +69,16 @@ def ids_at_other_paces(monitor: Monitor) -> Iterator[str]:
     """Yield the ids that a URL check has on members with fewer or more names, nearest first."""
     if monitor.kind != "paced-url" and not _may_be_paced(monitor):
         return
-    intervals_s = {Monitor.interval_s, *_PACED_INTERVALS_S} - {monitor.interval_s}
+    intervals_s = {DEFAULT_INTERVAL_S, *_PACED_INTERVALS_S} - {monitor.interval_s}
     for interval_s in sorted(intervals_s, key=lambda other_s: abs(other_s - monitor.interval_s)):
-        is_default = interval_s == Monitor.interval_s
+        is_default = interval_s == DEFAULT_INTERVAL_S
         yield (_unpaced(monitor) if is_default else _paced(monitor, interval_s)).wire_id
 
 
 def _may_be_paced(monitor: Monitor) -> bool:
     is_http_url = monitor.kind == "url" and monitor.protocol in HTTP_PROTOCOLS
     # A CNAME target has no fixed address, whose port could be checked or whose turns counted.
-    return is_http_url and monitor.interval_s == Monitor.interval_s and monitor.cname is None
+    return is_http_url and monitor.interval_s == DEFAULT_INTERVAL_S and monitor.cname is None
 
 
 def _has_default_interval(lb: LoadBalancer) -> bool:
@@ -150,4 +150,4 @@ def _paced(monitor: Monitor, interval_s: float) -> Monitor:
 
 
 def _unpaced(monitor: Monitor) -> Monitor:
-    return monitor.replace_unchecked(kind="url", interval_s=Monitor.interval_s)
+    return monitor.replace_unchecked(kind="url", interval_s=DEFAULT_INTERVAL_S)

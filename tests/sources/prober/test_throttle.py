@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.monitor import DEFAULT_INTERVAL_S, Monitor
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult, failed
 from dnslb.sources.prober.scheduling.limits import HANDSHAKES_MAX
@@ -30,7 +30,7 @@ class StarvedSchedule(ScheduleSim):
         protocol: str = "http",
         counts: Sequence[int] = (40, 40, 40),
         hosts: Sequence[str] = HOSTS,
-        interval_s: float = Monitor.interval_s,
+        interval_s: float = DEFAULT_INTERVAL_S,
     ) -> None:
         self.monitors = [
             Monitor(protocol, host, 80, f"/{number}", interval_s=interval_s)
