@@ -59,6 +59,7 @@ from dnslb.journal.codec.line_format import (
     WakeupLine,
 )
 from dnslb.journal.codec.missing_kinds import with_check_kinds
+from dnslb.journal.codec.omitted_defaults import encode_without_defaults
 from dnslb.journal.codec.redaction import redact_discovered, redact_monitors, redact_settings
 from dnslb.journal.codec.state_lines import StateLineDecoder, StateLineEncoder
 from dnslb.model.balancers.monitor_list import MonitorList
@@ -467,7 +468,7 @@ class EventEncoder:
             case ReportArrived():
                 yield from self._encode_report(event, now)
             case SettingsChanged(settings):
-                yield SettingsLine(now, _raw(redact_settings(settings)))
+                yield SettingsLine(now, encode_without_defaults(redact_settings(settings)))
             case StateLoaded(state, guard_age_s):
                 yield self._state_encoder.encode(state, now, guard_age_s=guard_age_s)
             case Committed(ticket, state):
@@ -486,7 +487,8 @@ class EventEncoder:
         list_id = next((i for i, last in last_reports if last.monitors is report.monitors), None)
         if list_id is None:
             list_id = next(self._list_ids)
-            yield MonitorListLine(list_id, _raw(redact_monitors(report.monitors)))
+            monitors = redact_monitors(report.monitors)
+            yield MonitorListLine(list_id, encode_without_defaults(monitors))
         _, prev = self._last_report_by_agent.get(report.agent, (None, None))
         self._last_report_by_agent[report.agent] = list_id, report
         votes = ""
@@ -575,9 +577,9 @@ class EventDecoder:
                 # Reuse the settings' monitor list if it is equal, because the controller compares
                 # identical objects much faster.
                 own_monitors = self._settings.monitors
-                is_own = monitors == _raw(own_monitors)
+                is_own = monitors == encode_without_defaults(own_monitors)
                 monitor_list = own_monitors if is_own else _decode_cached(monitors, MonitorList)
-                if monitor_list == own_monitors:  # An earlier release encoded it with fewer fields.
+                if monitor_list == own_monitors:  # An earlier release encoded it with other fields.
                     monitor_list = own_monitors
                 self._monitor_lists[list_index] = monitor_list
             case ReportLine():

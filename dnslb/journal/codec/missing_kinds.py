@@ -12,7 +12,7 @@ import msgspec
 
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, CheckKind, Monitor
 
-_KIND_FIELD_RE = re.compile(rb'"kind":"(url|port|website|options)"')
+_KIND_FIELD_RE = re.compile(rb'"kind":"(url|paced-url|port|website|options)"')
 _WEBSITE_STATUSES = ((200, 299, 401, 401, 429, 429), (200, 299, 401, 420, 422, 499))
 _OPTIONS_STATUSES = (200, 499, 501, 501)
 _WEBSITE_TIMEOUT_S = 10
