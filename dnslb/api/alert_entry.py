@@ -38,7 +38,7 @@ class Entry(NamedTuple):
     severities: tuple[Severity, ...]
     scope: Scope
     meaning: str
-    """What the alert means, in Markdown, for the reference page."""
+    """What the alert means, in Markdown, for the reference page and ``dnslb explain``."""
     action: str
     """What to do, in Markdown. Each alert also has its own, more specific next step."""
     causes: tuple[Entry, ...] = ()

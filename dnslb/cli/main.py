@@ -81,6 +81,7 @@ COMMAND_MODULES = {
     "pki": "dnslb.cli.certificates.pki",
     "adopt": "dnslb.cli.zones.adopt",
     "fence": "dnslb.cli.zones.fence_reset",
+    "explain": "dnslb.cli.explain.main",
     "notify": "dnslb.cli.notify_command",
     "config": "dnslb.cli.config_command",
     "raft": "dnslb.cli.raft.recover",

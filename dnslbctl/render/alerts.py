@@ -136,7 +136,7 @@ def _heading(alert: messages.Attention, subject: str) -> str:
 
 
 def _kind_suffix(alert: messages.Attention) -> str:
-    """Return the kind in brackets, because the troubleshooting guide lists alerts by kind."""
+    """Return the kind in brackets, because ``dnslb explain`` and the manual list alerts by kind."""
     kind = alert["kind"]
     is_omitted = kind in (*_KINDS_NOT_SHOWN, *alert_title(kind, alert["severity"]).split())
     return "" if is_omitted else f" [{sanitize(kind)}]"

@@ -1,14 +1,20 @@
 """The catalogue of alerts, and its reference page. Run this module to regenerate the page."""
 
 import re
-import tomllib
-from pathlib import Path
-from typing import Any
 
 import pytest
 
 from dnslb.api.alert_kinds import Kind, entry_of
 from dnslb.api.alert_titles import alert_title
+from dnslb.cli.explain.runbooks import (
+    TEXT_KEYS,
+    Table,
+    describe_tags,
+    join_sentences,
+    load_runbooks,
+    tables_by_kind,
+    titles_of,
+)
 from dnslb.cli.framework.help_lookup import find_page
 from dnslb.config.syntax.arguments import format_flag
 from dnslbctl import cli
@@ -19,12 +25,12 @@ from tests.repository import ROOT
 PAGE_PATH = ROOT / "docs/reference/alerts.md"
 PAGE_HEADER = """# Alerts
 
-<!-- Generated from dnslb/api/alert_kinds.py and tests/api/alert_runbook.toml
+<!-- Generated from dnslb/api/alert_kinds.py and dnslb/cli/explain/runbooks.toml
 by `python -m tests.api.test_alert_kinds`. -->
 
-Search this page for your alert's kind, because some kinds share a title. A notification names the
-kind, and [`dnslbctl status`](../operations/troubleshooting.md#dns-is-wrong-now) shows it in
-brackets, as in `[raft-slow]`. If there are no brackets, search for the title.
+`dnslb explain KIND` prints one entry of this page. A notification names the alert's kind, and
+[`dnslbctl status`](../operations/troubleshooting.md#dns-is-wrong-now) shows it in brackets, as in
+`[raft-slow]`. If there are no brackets, use the title, which some kinds share.
 
 Each kind is followed by the severities that it can have. "Per member" marks an alert that is about
 [one member of a cluster](../operations/alerting.md#in-a-cluster).
@@ -48,10 +54,8 @@ NOTICES_HEADER = """## Info alerts
 
 These appear in `dnslbctl status`, and send no notification.
 """
-type Table = dict[str, Any]
-RUNBOOKS_BY_SECTION = tomllib.loads(Path(__file__).with_name("alert_runbook.toml").read_text())
+RUNBOOKS_BY_SECTION = load_runbooks()
 RUNBOOKS = [item for section in RUNBOOKS_BY_SECTION.values() for item in section.items()]
-TEXT_KEYS = {"impact", "confirm", "then"}
 NOTICES = sorted(kind for kind in Kind if kind.entry.severities == ("info",))
 CRITICAL_KINDS = [kind for kind in Kind if "critical" in kind.entry.severities]
 # These are raised under a name that is put together from the kind of a held change or override.
@@ -59,31 +63,13 @@ COMPOSED_KIND_PREFIXES = ("held-", "endless-", "ending-")
 
 
 def render_title(kind: Kind) -> str:
-    """Return every title of the kind, since a few have one for each severity."""
-    titles = dict.fromkeys(alert_title(kind, severity) for severity in kind.entry.severities)
-    text = " / ".join(titles)
+    text = " / ".join(titles_of(kind))
     return text[0].upper() + text[1:]
-
-
-def render_tags(kind: Kind) -> str:
-    severities = ", ".join(kind.entry.severities)
-    return f"{severities}; per member" if kind.entry.owner == "member" else severities
 
 
 def render_anchor(kind: Kind) -> str:
     """Return the anchor that notifications and alerting rules link to."""
     return f'<a id="{kind}"></a>'
-
-
-def join_sentences(*sentences: str | None) -> str:
-    return " ".join(filter(None, sentences))
-
-
-def tables_by_kind(name: str, runbook: Table) -> dict[Kind, Table]:
-    """Return the kinds that a runbook covers, each with the text that applies only to it."""
-    if name in set(Kind):
-        return {Kind(name): runbook}
-    return {Kind(key): table for key, table in runbook.items() if key not in TEXT_KEYS}
 
 
 def render_steps(runbook: Table, action: str) -> list[str]:
@@ -97,7 +83,7 @@ def render_steps(runbook: Table, action: str) -> list[str]:
 
 
 def render_own_runbook(kind: Kind, runbook: Table) -> str:
-    heading = f"### {render_anchor(kind)}{render_title(kind)}: `{kind}` ({render_tags(kind)})\n"
+    heading = f"### {render_anchor(kind)}{render_title(kind)}: `{kind}` ({describe_tags(kind)})\n"
     steps = render_steps(runbook, kind.entry.action)
     return "\n".join([heading, f"{kind.entry.meaning}\n", *steps])
 
@@ -120,7 +106,7 @@ def render_shared_runbook(title: str, runbook: Table) -> str:
             own_action,
             table.get("then"),
         )
-        items += f"- **{render_title(kind)}:** `{kind}` ({render_tags(kind)}). {text}\n"
+        items += f"- **{render_title(kind)}:** `{kind}` ({describe_tags(kind)}). {text}\n"
     heading = f"### {''.join(map(render_anchor, tables))}{title}\n"
     return "\n".join([heading, items, *render_steps(runbook, common_action)])
 

@@ -10,6 +10,10 @@ from pathlib import Path
 from dnslb.config.config import FLAGS, FLAGS_BY_NAME
 from dnslb.config.help_page_format import format_option
 from dnslb.config.reference import (
+    DISCOVER_ROWS,
+    ENDPOINT_ROWS,
+    LB_ROWS,
+    POOL_ROWS,
     flag_sections,
     help_lines,
 )
@@ -21,9 +25,8 @@ from dnslb.config.tables.server_groups import ServerGroups
 from dnslb.config.tables.table_keys import GUARD_KEYS
 from dnslb.model.state.decision_settings import GuardSettings
 from tests.config.reference_tables import (
-    render_discover_table,
     render_flag_tables,
-    render_loadbalancer_table,
+    render_key_table,
 )
 
 REPO_ROOT = Path(__file__).resolve().parents[2]
@@ -34,8 +37,10 @@ def regenerate_tables(text: str) -> str:
     """Return ``text`` with the part between its markers regenerated."""
     tables_by_marker = {
         "flags": render_flag_tables(),
-        "load balancer": render_loadbalancer_table(),
-        "discover": render_discover_table(),
+        "endpoint": render_key_table(ENDPOINT_ROWS),
+        "load balancer": render_key_table(LB_ROWS),
+        "discover": render_key_table(DISCOVER_ROWS),
+        "pool": render_key_table(POOL_ROWS),
     }
     for marker, table in tables_by_marker.items():
         section_pattern = re.compile(

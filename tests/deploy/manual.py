@@ -29,6 +29,9 @@ def assert_manual_is_installed(prefix: Path, *dnslb_command: str | Path) -> None
     assert help_text.endswith(f"Manual and examples: {doc_dir}/docs\n")
     sample = run_without_warnings(*dnslb_command, "config", "sample", cwd=prefix)
     assert sample == (ROOT / "dnslb/config/sample.toml").read_text()
+    runbook = run_without_warnings(*dnslb_command, "explain", "outage", cwd=prefix)
+    assert "Impact: " in runbook
+    assert f"See {doc_dir}/docs/reference/alerts.md#outage" in runbook
 
 
 def page_anchors(text: str) -> set[str]:

@@ -225,7 +225,9 @@ def test_incident_is_sent_again_only_when_it_first_affects_clients(poller, leade
     assert (first["id"], first["worsened"], second["worsened"]) == (second["id"], False, True)
     assert first["message_id"] != second["message_id"]
     assert second["text"].startswith("client impact: critical: zone error")
-    assert second["text"].endswith("\nconsequence: www: failover-blocked")
+    assert second["text"].endswith(
+        "\nconsequence: www: failover-blocked\nrunbook: dnslb explain zone-error"
+    )
     poller.resolve(FAILOVER_BLOCKED_KEY)
     assert poller.wait(200) == []
     if leader_changes:

@@ -225,7 +225,7 @@ def is_documented(pair: BalancerPair) -> bool:
     class_name, name = pair.field.split(".")
     reference = (ROOT / "docs/reference/configuration.md").read_text()
     if class_name == "EndpointSpec":
-        return name in ENDPOINT_KEYS and any(f"\n- {b}`{name}`" in reference for b in ("", "["))
+        return name in ENDPOINT_KEYS and f"\n| `{name}` |" in reference
     toml_keys = [key for key, flag in LB_KEYS.items() if flag.field_name == name]
     toml_keys += [key for key, flag in NEW_NAME_KEYS.items() if flag.field_name == name]
     return any(f"\n| `{key}` |" in reference for key in toml_keys)

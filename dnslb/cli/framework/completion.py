@@ -8,11 +8,12 @@ from typing import Any
 
 from dnslb.api.shell_completion import FILES, SHELLS, script, split_line
 from dnslb.cli.framework.help_lookup import PAGES, find_page, subpages_of, top_level_pages
-from dnslb.cli.framework.help_pages import COMPLETION
+from dnslb.cli.framework.help_pages import COMPLETION, EXPLAIN_PAGE
 from dnslb.config.help_page_format import HelpPage
 from dnslb.config.syntax.arguments import format_flag, scan_arguments
 from dnslb.config.syntax.flag_types import PATH, Flag
 from dnslb.errors import DnslbError
+lazy from dnslb.cli.explain.main import all_topics
 
 
 def run(argv: Sequence[str]) -> int:
@@ -69,6 +70,8 @@ def _positional_candidates(page: HelpPage, page_args: Sequence[str]) -> dict[str
     """Return the candidates for a command's next positional argument."""
     if page is COMPLETION:
         return {} if page_args else dict.fromkeys(SHELLS, "")
+    if page is EXPLAIN_PAGE:
+        return {} if page_args else {topic.names[0]: topic.summary for topic in all_topics()}
     # A configuration file may be given without --config.
     takes_file = page.arg_kind == "files" or (page.arg_kind == "none" and "cfg" in page.flags)
     return {FILES: ""} if takes_file else {}

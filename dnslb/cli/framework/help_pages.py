@@ -299,6 +299,22 @@ FENCE_RESET_PAGE = HelpPage(
     takes_daemon_flags=True,
     arg_kind="names",
 )
+EXPLAIN_PAGE = HelpPage(
+    "explain",
+    "KIND|KEY",
+    "show the runbook of an alert, or the meaning of a setting",
+    "Print the reference's entry for an alert or a setting. This needs no configuration and no "
+    "running daemon.\n\n"
+    "KIND is an alert's kind or title, as 'dnslbctl status' and notifications show them. KEY is a "
+    "key or table of the configuration file, or a flag of the daemon. If several entries have that "
+    "name, all are printed; TABLE.KEY selects one.",
+    (
+        "dnslb explain failover-blocked",
+        "dnslb explain min-published",
+        "dnslb explain notify.token",
+    ),
+    arg_kind="names",
+)
 NOTIFY_TEST_PAGE = HelpPage(
     "notify test",
     "--config FILE [--label KEY=VALUE]",

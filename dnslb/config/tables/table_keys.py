@@ -528,7 +528,7 @@ class NotifyKeys:
         "a URL that is requested periodically while dnslb is working (a dead man's switch)",
     )
     installation = Flag[Any](
-        "installation", TEXT, None, "the name of this installation in messages; `owner-id` if unset"
+        "installation", TEXT, None, "the name of this installation in messages", "`owner-id`"
     )
     manual_url = Flag[Any](
         "manual-url", URL, None, "the URL of this manual's `docs` directory, for links in messages"
@@ -615,7 +615,11 @@ class OctodnsKeys:
     """dnslb's own keys in the [octodns] table, whose other keys go to the provider class."""
 
     zones = Flag[Any](
-        "dnslb-zones", ZONES, None, "the zones to manage, if the octoDNS provider cannot list them"
+        "dnslb-zones",
+        ZONES,
+        None,
+        "the zones to manage, if the octoDNS provider cannot list them",
+        "the zones that the class lists",
     )
     accepted = Flag[Any](
         "dnslb-accept-writes",
@@ -624,8 +628,11 @@ class OctodnsKeys:
         "the riskiest write method that the octoDNS provider may use: `rrset` changes only "
         "the affected records, `gap` deletes the old records before it adds the new ones, and "
         "`zone` rewrites the whole zone",
+        '`"rrset"`',
     )
-    ownership = Flag[Any]("dnslb-ownership", ON_OFF, None, "keep the ownership marker in each zone")
+    ownership = Flag[Any](
+        "dnslb-ownership", ON_OFF, None, "keep the ownership marker in each zone", "on"
+    )
 
 
 def flags_by_key(*key_groups: type) -> dict[str, Flag[Any]]:

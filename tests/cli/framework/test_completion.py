@@ -33,6 +33,9 @@ from tests.patience import WAIT_TIMEOUT_S
         ("agent --upstream-mode ", "first all"),
         ("cluster join ", ":files"),
         ("completion ", "bash zsh fish"),
+        ("explain held-wi", "held-withdrawal held-wildcard"),
+        ("explain min-", "min-published"),
+        ("explain ttl ", ""),
         ("nonsense ", ""),
     ],
 )

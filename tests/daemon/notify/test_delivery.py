@@ -168,7 +168,7 @@ async def test_a_webhook_gets_a_signed_message() -> None:
         "server_names": {},
         "impact": "",
         "text": "critical: all endpoints down (www) [fra-1]\n  www is down: a & b\n"
-        "  next: dnslbctl why www\n  kind: all-down",
+        "  next: dnslbctl why www\n  kind: all-down\nrunbook: dnslb explain outage",
         "instance_id": "fra-1",
         "since": "1970-01-01T00:16:40Z",
         "at": "1970-01-01T00:16:50Z",
@@ -355,7 +355,10 @@ def test_long_messages_are_cut() -> None:
     payload = build_payload(Notification(INCIDENT, "firing", alerts), "fra-1", 1010.0)
     assert isinstance(payload["problems"], list)
     assert (len(payload["problems"]), payload["more_problems"]) == (20, 30)
-    assert str(payload["text"]).endswith("and 30 more alerts; see dnslbctl status")
+    assert str(payload["text"]).splitlines()[-2:] == [
+        "and 30 more alerts; see dnslbctl status",
+        "runbook: dnslb explain outage",
+    ]
 
 
 def test_settings_name_the_installation_and_link_the_manual() -> None:
@@ -490,7 +493,7 @@ async def test_documented_teams_example_delivers_message(tmp_path: Path) -> None
             is None
         )
     blocks = json.loads(request_log.bodies[0])["attachments"][0]["content"]["body"]
-    title, alert_text, _, _ = (block["inlines"][0]["text"] for block in blocks)
+    title, alert_text, _, _, _ = (block["inlines"][0]["text"] for block in blocks)
     assert title.startswith("critical: all endpoints down (www)")
     assert alert_text == "  www is down: a & b"
 

@@ -121,6 +121,7 @@ async def test_shared_outage_is_one_incident_in_which_others_are_only_counted(au
         f"  next: dnslbctl why {SHOP}",
         "  kind: all-down",
         "The incident also has alerts about 1 other name.",
+        "runbook: dnslb explain all-down",
     ]
     assert (page["affects_clients"], page["server_names"]) == (True, {WEB1: "web1"})
     assert resolution["duration_seconds"] == pytest.approx(60, abs=2)
