@@ -54,4 +54,14 @@ REGRESSION_FLEETS = {
     "a deploy continues if it breaks a site just after a check": Fleet(
         1, (Step("deploy", target="s1", how="breaks"),)
     ),
+    "clear excuses a repaired name on the votes from before its repair": Fleet(
+        9772033,
+        (
+            *[Step("deploy", target="cache", how="breaks", period=8)] * 2,
+            Step("deploy", target="cache", how="fixes", period=2),
+        ),
+        extras=("cache", "mx"),
+        election="raft",
+        is_dual_stack=True,
+    ),
 }

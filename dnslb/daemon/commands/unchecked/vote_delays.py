@@ -5,7 +5,7 @@ import math
 from dnslb.model.checks.monitor import Monitor
 
 VOTES_WAIT_S = 5.0
-"""How long to wait for the agents to vote an endpoint down."""
+"""How long to wait for the agents to change their votes on an endpoint."""
 FRESH_INTERVAL_S = 1.0
 """The votes on a monitor with at most this interval are recent enough without that wait."""
 
