@@ -18,7 +18,8 @@ _ALERT_TEXTS_BY_KIND: Mapping[ReasonKind, tuple[str, str]] = {
         ),
         (
             "run dnslbctl why NAME to see the server's response. If the port expects TLS, use "
-            "tls://; if a connection test is enough, use tcp://"
+            "the protocol's TLS scheme, such as imaps://, or else tls://; if a connection "
+            "test is enough, use tcp://"
         ),
     ),
     "login-refused": (
