@@ -49,7 +49,8 @@ CHECK_PAGE = HelpPage(
     "validate a configuration, and check its endpoints once",
     "Validate the configuration, list all errors and warnings, and summarize what the daemon would "
     "do, with each name's check, active servers and standbys. Each endpoint is health-checked once "
-    "from this machine; exec checks are skipped.\n\n"
+    "from this machine; exec checks are skipped. The output ends with what the file still lacks "
+    "for production, such as a receiver for alerts.\n\n"
     "Exits with 0 if there are no errors, else with 1. Unhealthy endpoints are only warnings.",
     ("dnslb check --config dnslb.toml",),
     (options.CONFIG, options.OFFLINE_FLAG, options.JSON_FLAG),

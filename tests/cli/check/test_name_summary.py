@@ -112,11 +112,12 @@ def test_offline_check_shows_the_names_above_the_totals(
     (path := tmp_path / "dnslb.toml").write_text(f'{SERVERS}[lb]\n"a.example" = ["standby"]')
     flags = [f"-cfg={path}", f"-state-dir={tmp_path}", "--offline", *MINIMAL_ARGV]
     assert main.run(flags, {}) == 0
-    assert capsys.readouterr().out.splitlines()[-3:] == [
-        "names:",
+    lines = capsys.readouterr().out.splitlines()
+    assert lines[lines.index("names:") + 1 :][:2] == [
         f"  a.example: {WEBSITE}; active web2; no standby",
-        "0 errors, 1 warning",
+        "before you go live (see docs/go-live.md):",
     ]
+    assert lines[-1] == "0 errors, 1 warning"
 
 
 def test_each_match_has_a_row_with_the_number_of_its_names(tmp_path: Path) -> None:
