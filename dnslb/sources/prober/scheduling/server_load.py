@@ -1,8 +1,9 @@
 """Follows the website checks in flight to one server, so that extra ones cannot overload it."""
 
-from collections import deque
+from collections import defaultdict, deque
 
 from dnslb.sources.prober.scheduling.probe import HUNG_AFTER_S, IN_FLIGHT, NEVER, SLOW_FACTOR, Probe
+from dnslb.sources.prober.scheduling.websites import WebsiteKind
 
 EXTRA_CHECKS_MAX = 4
 """The most checks, besides the regular ones, that an agent lets a server work on at once."""
@@ -14,14 +15,18 @@ _RESPONSE_TIMES_KEPT = 10
 class ServerLoad:
     """The checks that a server has yet to answer, and how fast it has answered the latest ones.
 
-    A check stops counting once a later one has passed, because the server is not busy with it.
+    A check stops counting once a later one of its `WebsiteKind` has passed, because the server is
+    not busy with it. Each kind has its own response times, because files stay fast while the
+    application is overloaded.
     """
 
     def __init__(self) -> None:
         self._checks: dict[Probe, None] = {}
         self._extra_checks: dict[Probe, None] = {}
-        self._response_times_s: deque[float] = deque(maxlen=_RESPONSE_TIMES_KEPT)
-        self._is_slow = False
+        self._response_times_s = defaultdict[WebsiteKind, deque[float]](
+            lambda: deque(maxlen=_RESPONSE_TIMES_KEPT)
+        )
+        self._is_slow: dict[WebsiteKind, bool] = {}
 
     @property
     def extra_count(self) -> int:
@@ -43,22 +48,24 @@ class ServerLoad:
 
     def record_result(self, probe: Probe, *, has_passed: bool) -> None:
         response_s = probe.round_trip_s or 0.0  # A timeout only displaces an old time.
-        self._response_times_s.append(response_s)
+        kind = probe.website_kind
+        self._response_times_s[kind].append(response_s)
         if not has_passed:
             return
-        self._is_slow = response_s > SLOW_SERVER_SHARE * probe.monitor.timeout_s
+        self._is_slow[kind] = response_s > SLOW_SERVER_SHARE * probe.monitor.timeout_s
         started_at = probe.check.started_at
-        for other in [p for p in self._checks if p.check.started_at < started_at]:
+        same_kind = (other for other in self._checks if other.website_kind == kind)
+        for other in [p for p in same_kind if p.check.started_at < started_at]:
             del self._checks[other]
             self._extra_checks.pop(other, None)
 
     def overdue_checks(self, now: float, stalled_s: float) -> list[Probe]:
-        limit_s = max(HUNG_AFTER_S, self._slow_after_s)
         return [
             probe
             for probe in self._checks
             if probe.state in IN_FLIGHT
-            if now - probe.check.started_at - probe.check.local_delay_s(stalled_s) >= limit_s
+            if now - probe.check.started_at - probe.check.local_delay_s(stalled_s)
+            >= max(HUNG_AFTER_S, self._slow_after_s(probe))
         ]
 
     def is_hanging(self, now: float, stalled_s: float) -> bool:
@@ -69,14 +76,13 @@ class ServerLoad:
 
         Second checks of a server that is slow or presumed down would keep an overload going.
         """
-        if self._is_slow or probe.vote.is_presumed_down:
+        if self._is_slow.get(probe.website_kind) or probe.vote.is_presumed_down:
             return NEVER
         # The website's own response time is old, so it does not show whether the server is busy.
-        return min(self._slow_after_s, SLOW_SERVER_SHARE * probe.monitor.timeout_s)
+        return min(self._slow_after_s(probe), SLOW_SERVER_SHARE * probe.monitor.timeout_s)
 
-    @property
-    def _slow_after_s(self) -> float:
-        return SLOW_FACTOR * max(self._response_times_s, default=0.0)
+    def _slow_after_s(self, probe: Probe) -> float:
+        return SLOW_FACTOR * max(self._response_times_s[probe.website_kind], default=0.0)
 
 
 def _is_busy(probe: Probe) -> bool:

@@ -24,15 +24,19 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import NamedTuple, Protocol
+from typing import Literal, NamedTuple, Protocol
 
 from dnslb.model.balancers.auto_checks import is_options_check, is_paced_url
 from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE
 from dnslb.model.checks.monitor import Monitor
+from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.limiter_rules import PATIENCE_S, QUIET_S, is_own_status
 from dnslb.sources.prober.result import REFUSED, CheckResult, failed, inconclusive
 from dnslb.sources.prober.scheduling.request_budget import RequestBudget, jitter
 from dnslb.sources.prober.scheduling.vote import MonitorVote
+
+type WebsiteKind = Literal["file", "application"]
+"""What serves a website's page. Whatever is not known to be a file counts as the application."""
 
 _NEVER_WORKED = -1
 """The usual status of a website that has only failed, after accepting the connection."""
@@ -66,6 +70,7 @@ class Website:
     """The same URL on each address, including this one."""
     detected_statuses: tuple[int, ...] | None = None
     """The `Monitor.usual_statuses` of its check."""
+    kind: WebsiteKind = field(init=False)
     _seen_status: int = 0
     rejected_since: float = math.inf
     """Since when every response has been a rejection."""
@@ -73,6 +78,21 @@ class Website:
     _rejected_status: int = 0
     _is_own_failure: bool = False
     """Whether those rejections have counted as the website's own, and so confirm no limiter."""
+
+    def __post_init__(self) -> None:
+        self.kind = "file" if self._memory.working.get(self._file_key) else "application"
+
+    @property
+    def _file_key(self) -> str:
+        return f"{self.key} is a file"
+
+    def record_kind(self, success: HttpSuccess) -> None:
+        """Learn the kind from a pass. A cached copy does not show what has produced the page."""
+        origin = success.origin_sign
+        kind: WebsiteKind = "file" if origin == "file" else "application"
+        if kind != self.kind and origin not in (None, "cache", "stale"):
+            self.kind = kind
+            self._memory.working[self._file_key] = kind == "file"
 
     @property
     def is_rejected(self) -> bool:
