@@ -143,6 +143,11 @@ def _describe_possible_effects(status: ControllerStatus) -> Iterator[str]:
         yield from _describe_uncertain_records(status)
     if degraded_lbs := [lb_view for lb_view in lbs if lb_view.has_lost_ipv6]:
         yield f"{degraded_lbs[0].name} has no healthy IPv6 address"
+    if names := sorted(lb.name for lb in lbs if lb.suspect_ipv6):
+        yield f"the AAAA record of {join_limited(names, _SHOWN_MAX)} may lead to a failed server"
+    certificates = (alert for alert in status.attention if alert.kind == Kind.CERTIFICATE_EXPIRES)
+    if any(alert.severity == "critical" for alert in certificates):
+        yield "all working servers of a name have an expired certificate"
     for alert in status.attention:
         if alert.severity != "info" and entry_of(alert.kind).may_affect_clients:
             yield alert_title(alert.kind, alert.severity)

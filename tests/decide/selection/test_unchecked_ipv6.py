@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from dnslb.control.client_impact import client_impact
 from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
 from dnslb.model.checks.check_failure_reason import Reason
@@ -109,6 +110,9 @@ def test_unpaired_addresses_stay_and_page_if_only_ipv4_may_have_failed() -> None
     sim.failure = Reason("timeout")
     sim.report({A: "down"}, 60)
     assert (published(sim), critical_kinds(sim)) == ((B, A6, B6), {"degraded"})
+    assert client_impact(sim.status, {"names": 0, "of": []})["sentence"] == (
+        f"clients may be affected: the AAAA record of {NAME} may lead to a failed server"
+    )
     assert sim.command("force-down", A6).ok
     sim.wait(5)
     assert (published(sim), critical_kinds(sim)) == ((B, B6), set())
