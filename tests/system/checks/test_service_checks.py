@@ -147,7 +147,8 @@ async def test_dnslb_check_suggests_a_role_for_a_primary_and_its_replica() -> No
             for number, monitor in enumerate(monitors, 1)
         )
         lb = replace(make_balancer("db.example.org", *endpoints), role=role)
-        return [notice.sentence for notice in (await check_endpoints_once([lb])).notices]
+        summary = await check_endpoints_once([lb])
+        return [warning.sentence for warning in (*summary.failures, *summary.notices)]
 
     with running_server("redis") as primary, running_server("redis") as replica:
         monitors = [
