@@ -54,6 +54,8 @@ class AlertGroup:
     """When it last took in a name that keeps going down."""
     unknown_names: set[str] = field(default_factory=set)
     """The names whose failover it has reported as blocked, because all their health was unknown."""
+    notified_names: set[str] = field(default_factory=set)
+    """The names of the alerts that it had when it paged, unlike those that joined silently."""
     may_have_shared_id: bool = True
     """Whether its id may derive from its kind, which then must not change."""
     parts: MatchedParts = field(init=False)

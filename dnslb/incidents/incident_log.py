@@ -11,7 +11,8 @@
    first leaves a name without a healthy address. A page is also sent again for its first held
    withdrawal, and when most websites on its servers turn out to fail.
 5. A name leaves its incident as soon as its maintenance starts. If it is still down at the end, it
-   joins no page that is open by then, but gets one of its own.
+   joins no page that is open by then, but gets one of its own. So do the names that had joined
+   its page silently, if that would otherwise name only names in maintenance.
 
 Different alerts can report the same root cause, such as a server that takes down one name after
 another. An incident therefore keeps *evidence* of its causes: the failed addresses, or a digest
@@ -110,7 +111,7 @@ class IncidentLog:
         for key in [key for key in self._group_by_key if self._timers[key].has_recovered]:
             del self._group_by_key.pop(key).members[key]
         for group in self._groups.values():
-            self._release_maintenance(group)
+            self._release_maintenance(group, now)
             self._release_relapses(group, now)
             if not group.decisive_keys:
                 for key in list(group.members):
@@ -126,6 +127,7 @@ class IncidentLog:
             self._announce_hold(group, now, has_new_message=has_new_message)
             if group.incident.unsent > unsent_before.get(group, 0):
                 group.update(changed_wall=now.wall)
+                group.notified_names.update(key.name for key in group.critical_keys)
             remember_undelivered(group, self._problems, now)
 
     def update_parts(self, audiences: Audiences, now: Now) -> None:
@@ -233,6 +235,8 @@ class IncidentLog:
         evidence = dict.fromkeys(incident.evidence, counts_from_mono)
         group = self._groups[incident.id] = AlertGroup(incident, evidence=evidence)
         group.inherited_unsent = incident.unsent_alerts
+        names = {alert.key.name for alert in incident.problems}
+        group.notified_names = names & {incident.subject} or names
         group.detected_mono = counts_from_mono + RESOLVE_S
         returns_by_key = {alert.key: alert.return_count for alert in incident.returns}
         recovered = incident.problems if incident.ended_wall else incident.returns
@@ -459,13 +463,14 @@ class IncidentLog:
 
     # ------------------------------------------------------------- rules 3 and 4: ending, worsening
 
-    def _release_maintenance(self, group: AlertGroup) -> None:
+    def _release_maintenance(self, group: AlertGroup, now: Now) -> None:
         """Take the names in maintenance out of an incident, and keep those that are down out."""
         if group.incident.severity == "critical":
             group.relapses.released_names.update(self._results.planned_outages)
         keys = [key for key in group.members if self._is_ended_by_maintenance(key)]
         if not keys:
             return
+        self._release_unnamed(group, now)
         severity = group.incident.severity
         views = ((key, self._results.in_maintenance(key.name)) for key in group.decisive_keys)
         has_recovered = all(
@@ -476,6 +481,15 @@ class IncidentLog:
             self._timers.forget(key)
         if not (has_recovered or group.decisive_keys or group.incident.ended_wall):
             group.update(is_closed_by_maintenance=True)
+
+    def _release_unnamed(self, group: AlertGroup, now: Now) -> None:
+        """Take the firing alerts out of a page that has named none of them, so that they page."""
+        keys = [key for key in group.critical_keys if fires(self._problems, key, "critical")]
+        names = {key.name for key in keys}
+        if not names.isdisjoint(group.notified_names):
+            return
+        group.relapses.released_names.update(names)
+        self._page_separately(group, names, now)
 
     def _is_ended_by_maintenance(self, key: AlertKey) -> bool:
         if key in self._problems:
@@ -488,10 +502,13 @@ class IncidentLog:
     def _release_relapses(self, group: AlertGroup, now: Now) -> None:
         """Take the names that have failed again out of a page, so that they page."""
         if names := group.relapses.update(group.failure_keys, self._timers, self._problems, now):
-            for key in [key for key in group.members if key.name in names]:
-                del self._group_by_key.pop(key).members[key]
-                if fires(self._problems, key, "critical"):
-                    self._hold_down.complete(key, "critical", now.mono)
+            self._page_separately(group, names, now)
+
+    def _page_separately(self, group: AlertGroup, names: set[str], now: Now) -> None:
+        for key in [key for key in group.members if key.name in names]:
+            del self._group_by_key.pop(key).members[key]
+            if fires(self._problems, key, "critical"):
+                self._hold_down.complete(key, "critical", now.mono)
 
     def _extend_pages(self, keys: list[AlertKey], now: Now) -> list[AlertKey]:
         """Add due critical problems to the pages about their names, and return the others."""

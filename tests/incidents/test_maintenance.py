@@ -99,6 +99,23 @@ def test_page_stays_open_for_its_other_names(rig) -> None:
     assert len(firing(rig.collect_incidents(60))) == 1
 
 
+@pytest.mark.parametrize("has_new_leader", [False, True])
+def test_name_that_joined_silently_pages_once_the_named_one_is_in_maintenance(
+    rig, has_new_leader: bool
+) -> None:
+    rig.sim.vote_all(votes(81, "down"))
+    assert any(rig.collect_incidents(1) for _ in range(60))
+    rig.sim.vote_all(votes(82, "down"))
+    assert rig.collect_incidents(60) == []
+    if has_new_leader:
+        rig.log = IncidentLog(rig.log.incidents, rig.sim.now)
+    start_maintenance(rig.sim, 300)
+    assert sorted(m.split()[0] for m in rig.collect_incidents(5)) == ["firing", "resolved"]
+    (incident,) = rig.log.incidents
+    assert incident.title == f"outage ({BLOG})"
+    assert rig.collect_incidents(200) == []
+
+
 def test_next_leader_closes_the_stored_page_of_a_name_in_maintenance(rig) -> None:
     rig.sim.vote_all(votes(81, "down"))
     rig.collect_incidents(40)

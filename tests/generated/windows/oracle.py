@@ -172,9 +172,10 @@ class WindowOracle:
             if page.title in {f"outage ({name})" for name in planned}
             if page.words & {service.fqdn for service in services} <= planned
         ]
-        # A page may also stand for a name that failed together with the one in its title.
+        # The page may also stand for another name, until that name's recovery resolves it.
         recent = (name for name, at in self._outage_at.items() if self._now() - at < RESOLUTION_S)
-        is_needless = titles and planned.issuperset(recent)
+        is_other_down = any(service.fqdn not in planned for service in self._down_since)
+        is_needless = titles and (is_other_down or planned.issuperset(recent))
         if self._lasts("open", self._limit_s(DELIVERY_S), is_true=is_needless):
             raise Violation("false-alarm", f'"{titles[0]}" stays open during the maintenance')
 

@@ -36,4 +36,15 @@ REGRESSION_CALENDARS = {
         is_dual_stack=True,
         detects_checks=True,
     ),
+    "a page for two names names only the one in maintenance": Calendar(
+        359,
+        (
+            Step("fail", 2, "s2", wait=2),
+            Step("fail", target="s2", wait=43),
+            Step("fail", target="s4", wait=45),
+            Step("maintenance", target="s2", wait=54, period=47),
+        ),
+        websites=4,
+        is_dual_stack=True,
+    ),
 }
