@@ -18,7 +18,7 @@ from collections.abc import Callable, Sequence
 lazy import logging
 
 from dnslb import __version__
-lazy from dnslb.cli.framework.completion import print_candidates
+lazy from dnslb.cli.completion import print_candidates
 lazy from dnslb.cli.framework.help_lookup import requested_help
 lazy from dnslb.cli.pid1 import fork_and_act_as_init
 lazy from dnslb.config.load import load_config
@@ -85,7 +85,7 @@ COMMAND_MODULES = {
     "notify": "dnslb.cli.notify_command",
     "config": "dnslb.cli.config_command",
     "raft": "dnslb.cli.raft.recover",
-    "completion": "dnslb.cli.framework.completion",
+    "completion": "dnslb.cli.completion",
 }
 """The module of each command; None for the daemon. Its ``run(argv)`` returns the exit code."""
 

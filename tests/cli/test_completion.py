@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from dnslb.cli.framework.completion import completion_candidates
+from dnslb.cli.completion import completion_candidates
 from dnslb.cli.main import run
 from tests.patience import WAIT_TIMEOUT_S
 
