@@ -78,7 +78,8 @@ from dnslb.providers.common.call_order import CURRENT_TURN
 from dnslb.providers.common.cname import cname_names, normalize_target, with_cname_blockers
 from dnslb.providers.common.readiness_trial import block_names
 
-BATCH_SIZE_MAX = 200
+BATCH_SIZE_MAX = 500
+"""A failover of that many names with three IPv4 addresses each usually fits into one message."""
 REFUSAL_RETRY_S_MAX = 10.0
 """The longest wait before a refused update is retried.
 
@@ -612,11 +613,7 @@ class PreparedUpdate:
             update.require(self._fence.ownership_prerequisite(self._plan.zone, self._token))
         for change in changes:
             update.require(*_prerequisites(change))
-            name, rtype = change.key
-            if change.after is None:
-                update.delete_rrset(name, rtype)
-            else:
-                update.replace(name, rtype, change.after.ttl, _rdatas(change.after))
+            _add_change(update, change)
         try:
             update.to_wire(0)
             return [update]
@@ -650,7 +647,7 @@ class PreparedUpdate:
 
         BIND refuses addresses at invalid host names even if the key has permission to change them.
         """
-        added_names = (c.key.name for c in self._plan.changes if c.after and c.key.rtype != CNAME)
+        added_names = (c.key.name for c in self._plan.changes if _adds_addresses(c))
         underscore_name = min((name for name in added_names if "_" in name), default="")
         if not underscore_name:
             return
@@ -673,6 +670,39 @@ class PreparedUpdate:
             f"{rrset_text} in {zone} has changed since it was read ({dns.rcode.to_text(rcode)}): "
             "another writer modified it, so nothing was written"
         )
+
+
+def _add_change(update: DynamicUpdate, change: RRsetChange) -> None:
+    """Add the records that make ``change``, given that its prerequisites hold."""
+    name, rtype = change.key
+    if change.after is None:
+        update.delete_rrset(name, rtype)
+    elif _is_sent_as_difference(change):
+        # Delete first: under a policy such as A(1), BIND would drop the new address, and then
+        # delete the only one.
+        for address in change.withdrawals:
+            update.delete_record(name, rtype, value_rdata(rtype, address))
+        for address in change.added:
+            update.add_record(name, rtype, change.after.ttl, value_rdata(rtype, address))
+    else:
+        update.replace(name, rtype, change.after.ttl, _rdatas(change.after))
+
+
+def _is_sent_as_difference(change: RRsetChange) -> bool:
+    """Return whether the update names only the withdrawn and added addresses.
+
+    That takes BIND less than half the time of replacing the RRset. IPv6 addresses are always
+    replaced: PowerDNS reports success, but deletes nothing, if it stores one in upper case.
+    """
+    has_same_ttl = change.after is not None and _old_ttl(change) == change.after.ttl
+    return has_same_ttl and change.key.rtype == "A" and not change.is_renewal
+
+
+def _adds_addresses(change: RRsetChange) -> bool:
+    """Return whether the update adds address records, even ones that it has just deleted."""
+    if _is_sent_as_difference(change):
+        return bool(change.added)
+    return change.after is not None and change.key.rtype != CNAME
 
 
 def _has_grown(change: RRsetChange) -> bool:

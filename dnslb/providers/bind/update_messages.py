@@ -2,7 +2,8 @@
 
 import ipaddress
 from collections.abc import Iterable
-from dataclasses import dataclass
+from functools import lru_cache
+from typing import NamedTuple
 
 from dnslb.net.dns.wire import (
     CLASS_ANY,
@@ -26,8 +27,7 @@ class MessageTooLarge(ValueError):
     """The update does not fit into one DNS message."""
 
 
-@dataclass(frozen=True, slots=True)
-class Prerequisite:
+class Prerequisite(NamedTuple):
     """An update prerequisite: the RRset has exactly ``rdatas``, or is absent if they are empty."""
 
     name: str
@@ -39,6 +39,7 @@ def address_rdata(address: str) -> bytes:
     return ipaddress.ip_address(address).packed
 
 
+@lru_cache(maxsize=1024)
 def value_rdata(rtype: str, value: str) -> bytes:
     """Encode a canonical address or CNAME target as the rdata of a record of type ``rtype``."""
     return encode_name(value[:-1]) if rtype == "CNAME" else address_rdata(value)
@@ -71,6 +72,10 @@ class DynamicUpdate:
         """Add a change that deletes one record from an RRset, if it exists."""
         self._changes.append((name, RTYPES[rtype], CLASS_NONE, 0, rdata))
 
+    def add_record(self, name: str, rtype: str, ttl: int, rdata: bytes) -> None:
+        """Add a change that adds one record to an RRset."""
+        self._changes.append((name, RTYPES[rtype], CLASS_IN, ttl, rdata))
+
     def replace(self, name: str, rtype: str, ttl: int, rdatas: Iterable[bytes]) -> None:
         """Add changes that replace an RRset with ``rdatas``.
 
@@ -80,7 +85,7 @@ class DynamicUpdate:
         if rtype != "CNAME":
             self.delete_rrset(name, rtype)
         for rdata in rdatas:
-            self._changes.append((name, RTYPES[rtype], CLASS_IN, ttl, rdata))
+            self.add_record(name, rtype, ttl, rdata)
 
     def to_wire(self, message_id: int) -> bytes:
         """Serialize the complete update. Raises `MessageTooLarge` if it does not fit."""

@@ -59,12 +59,11 @@ def make_names(count: int) -> list[str]:
     [UPDATE_POLICY, SIGNED_OPTIONS, INLINE_SIGNED_OPTIONS],
     ids=["plain", "signed", "inline"],
 )
-async def test_two_hundred_changes_are_one_update(
-    start_named: StartNamed, zone_options: str
-) -> None:
+async def test_full_batch_is_one_update(start_named: StartNamed, zone_options: str) -> None:
     server = start_named(NamedZone(ZONE, "n0 A 192.0.2.9\nother A 192.0.2.8\n", zone_options))
     rrsets = [
-        address_rrset(name, f"192.0.2.{i}") for i, name in enumerate(make_names(BATCH_SIZE_MAX))
+        address_rrset(name, f"192.0.2.{i % 256}")
+        for i, name in enumerate(make_names(BATCH_SIZE_MAX))
     ]
     async with open_provider(server, fence_token=TOKEN) as provider:
         serial = server.serial(ZONE)
@@ -85,7 +84,7 @@ async def test_more_than_a_batch_is_refused_before_anything_is_sent(
 ) -> None:
     server = start_named(NamedZone(ZONE))
     async with open_provider(server, fence_token=TOKEN) as provider:
-        with pytest.raises(ProviderRefusal, match="201 changes, and the limit is 200"):
+        with pytest.raises(ProviderRefusal, match="501 changes, and the limit is 500"):
             await write_rrsets(
                 provider,
                 *(address_rrset(name, "192.0.2.1") for name in make_names(BATCH_SIZE_MAX + 1)),
