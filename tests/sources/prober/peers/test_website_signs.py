@@ -8,6 +8,7 @@ import pytest
 from dnslb.model.balancers.auto_checks import AutoCheck, expand_check, template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.prober.checks.web import http
@@ -35,6 +36,7 @@ def static_file(age_s: int, body: str = "") -> CheckResponse:
 
 PAGE = response(200, "Content-Type: text/html")
 OLD_FILE = static_file(30 * DAY_S)
+STOPPED = None
 
 
 class Website:
@@ -50,6 +52,8 @@ class Website:
 
     def _respond(self, monitor: Monitor, _now: float) -> tuple[CheckResult, float]:
         received = self._responses[monitor.host]
+        if received is STOPPED:
+            return CheckResult(False, Reason("refused")), 0.01
         result = http.evaluate_response(monitor, first_target(monitor), received, ())
         assert isinstance(result, CheckResult)
         return result, 0.01
@@ -83,6 +87,25 @@ def test_failure_outlasts_a_restart_but_not_learn() -> None:
     assert Website(OLD_FILE, PAGE, memory=memory, generation=1).initial_votes == [UP, UP]
     restarted.serve(PAGE, PAGE)
     assert Website(OLD_FILE, PAGE, memory=memory).initial_votes == [UP, UP]
+
+
+def test_failure_of_the_other_server_is_no_recovery() -> None:
+    memory = WebsiteMemory({}, {})
+    website = Website(PAGE, PAGE, memory=memory)
+    website.serve(OLD_FILE, PAGE)
+    assert website.serve(OLD_FILE, STOPPED) == [DOWN, DOWN]
+    restarted = Website(OLD_FILE, STOPPED, memory=memory)
+    assert restarted.initial_votes == [DOWN, DOWN]
+    assert restarted.serve(OLD_FILE, PAGE) == [DOWN, UP]
+
+
+def test_converted_website_passes_when_the_other_server_fails() -> None:
+    memory = WebsiteMemory({}, {})
+    website = Website(PAGE, PAGE, memory=memory)
+    website.serve(OLD_FILE, PAGE)
+    assert website.serve(OLD_FILE, OLD_FILE) == [UP, UP]
+    assert website.serve(OLD_FILE, STOPPED) == [UP, DOWN]
+    assert Website(OLD_FILE, STOPPED, memory=memory).initial_votes == [UP, DOWN]
 
 
 def test_static_mirror_passes() -> None:

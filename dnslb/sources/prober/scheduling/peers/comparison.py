@@ -1,12 +1,15 @@
 """Fails a check that shows a `Sign` while another server of the name passes without it. No I/O.
 
 The comparison uses the results of the regular checks, and requests none of its own. While no other
-server does better, the check passes, so a sign never takes a name's last server.
+server does better, a check does not begin to fail.
 
 - The other server's pass must have begun after the sign first appeared. Otherwise a change on all
   servers, such as the expiry of a shared certificate, would fail the one that is checked first.
 - A sign in a check's first result has no known start. Any pass counts against it, including another
   server's first one that arrives later, so that a restart of dnslb publishes no failed server.
+- A check that has failed by a replaced response does not recover because the other servers fail.
+  Otherwise a name that serves only an error page would never page. An expired certificate pages
+  by itself.
 - An IPv4 address is compared only with IPv4 addresses, because its clients may have no IPv6.
 
 `history` says when a sign that may be one server's design counts at all.
@@ -59,12 +62,14 @@ class PeerComparison:
         for observation in observe(probe.monitor, result):
             sign = observation.sign
             history = self._record(probe, observation, now)
-            if history.shown_since != NEVER and self._has_better_peer(probe, sign):
+            has_failed = history.shown_since != NEVER and (
+                self._has_better_peer(probe, sign)
+                or (history.is_stored and self._have_peers_failed(probe, sign))
+            )
+            if has_failed:
                 verdict = CheckResult(False, sign.value)
                 history.counted_at = now
-                self._store(probe, history, sign, has_failed=True)
-            elif history.shown_since == NEVER:
-                self._store(probe, history, sign, has_failed=False)
+            self._store(probe, history, sign, has_failed=has_failed)
         return verdict
 
     def outdone_by_first_pass(self, probe: Probe) -> Iterator[tuple[Probe, Reason]]:
@@ -103,6 +108,14 @@ class PeerComparison:
             if history.absent_at >= shown_since and (probe.is_ipv6 or not peer.is_ipv6):
                 return True
         return False
+
+    def _have_peers_failed(self, probe: Probe, sign: Sign) -> bool:
+        """Return whether no other server passes, and one may yet return without the sign."""
+        peers = list(self._peers_of(probe))
+        histories = (self._histories.get(peer, {}).get(sign) for peer in peers)
+        return all(peer.vote.reported_value != UP for peer in peers) and any(
+            history is None or not history.is_stored for history in histories
+        )
 
     def _peers_of(self, probe: Probe) -> Iterator[Probe]:
         if self._groups is None:

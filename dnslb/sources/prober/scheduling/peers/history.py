@@ -30,7 +30,7 @@ class SignHistory:
     counted_at: float
     """When the sign appeared, or last failed the check."""
     is_stored: bool = False
-    """Whether the agent has stored that the check has failed by this sign."""
+    """Whether the agent has stored that the latest pass has failed by this sign."""
     shown_since: float = NEVER
     """When the sign appeared; `NEVER` while it does not count."""
     absent_at: float | None = None

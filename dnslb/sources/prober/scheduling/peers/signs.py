@@ -33,14 +33,10 @@ class Sign(Enum):
     EXPIRED_CERTIFICATE = Reason("certificate-expired", ", but another server's has not")
     BROKEN_STARTTLS = Reason("other", "STARTTLS is offered and fails, but works on another server")
     STATIC_FILE = Reason(
-        "other",
-        "a static file has replaced the application's page, which another server still returns; "
-        + _LEARN_ADVICE,
+        "other", f"a static file has replaced the application's page; {_LEARN_ADVICE}"
     )
     PROXY_ERROR_PAGE = Reason(
-        "other",
-        "the proxy's own 404 has replaced the application's, which another server still returns; "
-        + _LEARN_ADVICE,
+        "other", f"the proxy's own 404 has replaced the application's; {_LEARN_ADVICE}"
     )
 
     @property
