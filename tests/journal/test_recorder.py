@@ -44,6 +44,26 @@ async def test_queued_records_are_flushed_on_shutdown(tmp_path) -> None:
     assert logged_messages(journal.archive) == [str(i) for i in range(500)]
 
 
+async def test_first_file_is_rotated_only_at_a_multiple_of_its_settings(
+    tmp_path, nursery, monkeypatch
+) -> None:
+    monkeypatch.setattr(recorder, "ROTATION_BYTES_MIN", 1000)
+    journal = make_recorder(tmp_path, AlertRecorder())
+    lbs = [make_balancer(f"www{i}.example.org", "192.0.2.1") for i in range(10)]
+    journal.record_step(SettingsChanged(settings(*lbs)), Clock().now(), [])
+    nursery.start_soon(journal.run)
+    for message in ("with the settings", "after them"):
+        journal.record_log_entry(LogEntry(1.0, "notice", message, {}))
+        await wait_for(lambda message=message: message in logged_messages(journal.archive))
+    (first_file,) = list_journal_files(tmp_path)
+
+    text = "x" * first_file.stat().st_size
+    for count in range(3, 3 + recorder.ROTATION_SIZE_FACTOR):
+        journal.record_log_entry(LogEntry(1.0, "notice", text, {}))
+        await wait_for(lambda count=count: len(logged_messages(journal.archive)) == count)
+    await wait_for(lambda: len(list_journal_files(tmp_path)) == 2)
+
+
 async def test_unwritable_directory_raises_alert_and_is_retried(
     tmp_path, nursery, monkeypatch
 ) -> None:
