@@ -13,8 +13,11 @@ from dnslb.daemon.health_sources import HealthSourceManager
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import OperatorState, Override
+from dnslb.model.state.decision_rows import OwnedRRset
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.state.stored_state import State
 from dnslb.model.views.status import ControllerStatus
 from dnslb.model.votes.health import DOWN, UP, Report
 from dnslb.net.clock import Clock
@@ -94,6 +97,32 @@ async def test_failed_endpoints_are_rechecked_first_when_an_override_ends(
         sources.recheck_ended_overrides(make_operator_state(make_drain("", "site:fra")), status)
         sources.stop()
     assert prober.rechecked_hosts == ["192.0.2.3", "192.0.2.1", "192.0.2.2"]
+
+
+@pytest.mark.parametrize("is_proxied", [False, True])
+async def test_prober_of_a_follower_learns_from_the_state_that_a_website_is_proxied(
+    loader: ConfigLoader, monkeypatch: pytest.MonkeyPatch, is_proxied: bool
+) -> None:
+    make_prober = mock.Mock(return_value=FakeProber())
+    monkeypatch.setattr("dnslb.daemon.health_sources.make_prober", make_prober)
+    config = replace(loader.load('provider = "file"\nfile-dir = "/tmp"'), instance_id="m2")
+    name, address = "www.example.org", "192.0.2.1"
+    monitor = Monitor("https", address, 443, "/", host_header=name, kind="website")
+    lb = LoadBalancer(name, (EndpointSpec(monitor, address),))
+    settings = replace(ONE_AGENT_SETTINGS, loadbalancers=(lb,))
+    mocks = mock.AsyncMock(), mock.Mock(), mock.Mock()
+    sources = HealthSourceManager(config, Clock(), settings, *mocks, Counters())
+    sources.use_stored(
+        State(
+            owned={
+                RRsetKey(name, "A"): OwnedRRset("example.org", 60, (address,), proxied=is_proxied)
+            }
+        )
+    )
+    async with trio.open_nursery() as nursery:
+        await nursery.start(sources.run)
+        sources.stop()
+    assert make_prober.call_args.args[-1](monitor) == is_proxied
 
 
 async def test_name_is_rechecked_once_when_its_maintenance_ends(

@@ -74,6 +74,14 @@ def test_server_returns_when_the_only_better_one_fails() -> None:
     assert servers.votes_at(45) == [UP, DOWN]
 
 
+def test_expired_certificate_counts_only_while_the_name_is_not_proxied() -> None:
+    servers = MailServers({A: -1, B: math.inf})
+    servers.sim.is_proxied = True
+    assert servers.votes_at(60) == [UP, UP]
+    servers.sim.is_proxied = False
+    assert servers.votes_at(90) == [DOWN, UP]
+
+
 def test_server_of_another_name_is_no_peer() -> None:
     assert MailServers({A: -1, B: math.inf}, shares_name=False).votes_at(60) == [UP, UP]
 

@@ -11,17 +11,19 @@ server does better, a check does not begin to fail.
   Otherwise a name that serves only an error page would never page. An expired certificate pages
   by itself.
 - An IPv4 address is compared only with IPv4 addresses, because its clients may have no IPv6.
+- An expired certificate does not count behind the DNS service's proxy, where no client sees it.
 
 `history` says when a sign that may be one server's design counts at all.
 
 Silence and empty DNS responses have a stricter rule; see `checks.spoken_protocols`.
 """
 
-from collections.abc import Collection, Hashable, Iterator
+from collections.abc import Callable, Collection, Hashable, Iterator
 
 from dnslb.model.balancers.auto_checks import url_on_any_server
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_pairs
 from dnslb.model.votes.health import UP
 from dnslb.sources.prober.result import CheckResult
@@ -35,10 +37,12 @@ class PeerComparison:
     """Compares each passing check with the same check on the other servers of its name.
 
     ``stored`` keeps across a restart which checks have failed by a sign that `Sign.needs_change`.
+    ``is_proxied`` returns whether all clients of a check's website connect to a proxy.
     """
 
-    def __init__(self, stored: WebsiteValues[bool]) -> None:
+    def __init__(self, stored: WebsiteValues[bool], is_proxied: Callable[[Monitor], bool]) -> None:
         self._stored = stored
+        self._is_proxied = is_proxied
         self._monitors = MonitorList()
         self._probes: Collection[Probe] = ()
         self._histories: dict[Probe, dict[Sign, SignHistory]] = {}
@@ -100,6 +104,8 @@ class PeerComparison:
             history.is_stored = self._stored[_stored_key(probe, sign)] = has_failed
 
     def _has_better_peer(self, probe: Probe, sign: Sign) -> bool:
+        if sign is Sign.EXPIRED_CERTIFICATE and self._is_proxied(probe.monitor):
+            return False
         shown_since = self._histories[probe][sign].shown_since
         for peer in self._peers_of(probe):
             history = self._histories.get(peer, {}).get(sign)
