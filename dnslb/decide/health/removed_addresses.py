@@ -113,6 +113,10 @@ class RemovedAddressTracker:
         self.due_mono = math.inf
         """When an address that is down will count as failed."""
 
+    def memory(self) -> tuple[object, ...]:
+        """Return the state that `update` does not derive again."""
+        return frozenset(self._last_sources.items()), frozenset(self._bad_addrs)
+
     def note_removal(self, old: LoadBalancer, lb: LoadBalancer, bad_addrs: Collection[str]) -> None:
         """Record the addresses that ``old`` lists and ``lb`` does not."""
         removals = set(old.addresses).difference(lb.addresses)

@@ -45,6 +45,9 @@ class FallbackTimer:
         # Since when each check of the fallback has been down without a response.
         self._silent_since_mono: dict[Monitor, float] = {}
 
+    def memory(self) -> tuple[object, ...]:
+        return self._hold, self._due_mono, *self._silent_since_mono.items()
+
     def update(
         self,
         candidates: Sequence[AddressCandidate],

@@ -21,6 +21,9 @@ class FirstPublication:
         # When the wait for a preferred endpoint ends; infinite if it has not begun.
         self._wait_until_mono = math.inf
 
+    def memory(self) -> tuple[object, ...]:
+        return self._is_read, self._wait_until_mono
+
     def note_read(self) -> None:
         """Record that the name's records are known. The first time, the wait starts again."""
         if not self._is_read:

@@ -1,14 +1,23 @@
 """Finds the overrides and pauses that apply to a load balancer, and remembers those that ended."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from itertools import zip_longest
 
 from dnslb.decide.health.addresses import BalancerHealth
 from dnslb.decide.selection.context import EvaluationContext
+from dnslb.decide.selection.result import DesiredAddresses
 from dnslb.model.balancers.auto_checks import is_website_check, port_check_of
-from dnslb.model.balancers.loadbalancer import EndpointSpec
+from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.site_names import site_selector
-from dnslb.model.operator_commands import ANY_SCOPE, OperatorState, Override, Pause, covering_scopes
+from dnslb.model.operator_commands import (
+    ANY_SCOPE,
+    Cordon,
+    OperatorState,
+    Override,
+    Pause,
+    covering_scopes,
+)
 
 type EndpointOverrides = Sequence[Override | None]
 """The override of each endpoint, by position; may be empty if there are none."""
@@ -52,6 +61,23 @@ def find_override(
     if override is None or (site_override and override.yields_to_site(site_override)):
         return site_override
     return override
+
+
+def find_overrides(operator_state: OperatorState, lb: LoadBalancer) -> EndpointOverrides:
+    """Return the override of each endpoint; nothing if no load balancer has one."""
+    if not operator_state.overrides:
+        return ()
+    return [find_override(operator_state, lb.name, endpoint) for endpoint in lb.endpoints]
+
+
+def with_cordons_of(
+    peer_overrides: EndpointOverrides, name: str, overrides: EndpointOverrides
+) -> EndpointOverrides:
+    """Add to a name's overrides the cordons that drain the same endpoints of an equal name."""
+    return [
+        replace(peer, lb=name) if isinstance(peer, Cordon) else override
+        for peer, override in zip_longest(peer_overrides, overrides)
+    ]
 
 
 def _outranks(orphan: Override, override: Override) -> bool:
@@ -124,12 +150,12 @@ class OverrideHistory:
                 if was_forced_up == (addr.address in published_addrs) and was_forced_up != is_up:
                     self.ended[addr.address] = override
 
-    def forget_standbys(self, healthy_addrs: frozenset[str], desired_ips: Collection[str]) -> None:
+    def forget_standbys(self, healthy_addrs: frozenset[str], selection: DesiredAddresses) -> None:
         """Forget the ended overrides of healthy addresses that stay out of DNS anyway.
 
         The end of such an override is not the cause of a later failover to the address.
         """
         if not self.ended:
             return
-        for address in healthy_addrs.difference(desired_ips):
+        for address in healthy_addrs.difference(selection.addresses, selection.withheld_addresses):
             self.ended.pop(address, None)

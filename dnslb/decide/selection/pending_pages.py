@@ -77,6 +77,11 @@ class PendingPages:
     def lacks_results(self) -> bool:
         return bool(self._positions)
 
+    def memory(self) -> tuple[object, ...]:
+        """Return the state on which the next `update` depends."""
+        since_mono = self._since_mono if self._positions else None
+        return self._positions, since_mono, self._overdue_mono, self.is_on_schedule
+
     def update(
         self,
         health: BalancerHealth,

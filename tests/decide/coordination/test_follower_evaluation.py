@@ -8,7 +8,7 @@ import pytest
 from msgspec import structs
 
 from dnslb.decide.events_and_actions import Action, Committed, Event, LeaseChanged, StateLoaded
-from dnslb.decide.selection.balancer import Balancer
+from dnslb.decide.selection.balancer_set import BalancerSet
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_rows import Flaps, GuardState
 from dnslb.model.state.stored_failures import StoredTimer, failure_key
@@ -24,15 +24,15 @@ NAMES = [f"shop{number}.example.org" for number in range(5)]
 
 @pytest.fixture
 def evaluated(monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """The name of each evaluation, in order."""
+    """The name of each evaluation, shared or not, in order."""
     names: list[str] = []
-    evaluate = Balancer.evaluate
+    evaluate = BalancerSet._evaluate_or_join
 
-    def record(balancer, context):
+    def record(balancers, balancer, *arguments):
         names.append(balancer.lb.name)
-        return evaluate(balancer, context)
+        return evaluate(balancers, balancer, *arguments)
 
-    monkeypatch.setattr(Balancer, "evaluate", record)
+    monkeypatch.setattr(BalancerSet, "_evaluate_or_join", record)
     return names
 
 
