@@ -46,7 +46,7 @@ def _shared_inputs(state: State) -> State:
 def _guarded_names(guard: GuardState) -> set[str]:
     """Return the names that have a failed or flapping address in the guard's state.
 
-    Equal entries are no reason to skip a name: they hold ages, so each load yields new times. The
+    Equal entries are no reason to skip a name: each load restores their times again. The
     rest of the guard's state limits only the leader's plans.
     """
     return {name for name, _ in (*guard.withdrawal_ages, *guard.kept_out, *guard.flaps)}

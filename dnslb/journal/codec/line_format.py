@@ -130,6 +130,8 @@ class StoredStateLine(InputLine, tag="state"):
     store.
     """
     guard_age_s: float = 0.0
+    gone_flaps: list[tuple[str, str]] | None = None
+    """The removed rows of the flap history, if ``state`` has only its changed rows; else None."""
     in_force: bool = True
     """Only format 1 has this field and the next; see `apply_state_line`."""
     facts: msgspec.Raw = msgspec.Raw()

@@ -1,5 +1,7 @@
 """Encodes the stored state as journal lines with only what has changed, and decodes them again."""
 
+from dataclasses import replace
+
 import msgspec
 from msgspec import structs
 
@@ -17,7 +19,7 @@ from dnslb.journal.codec.line_format import StoredStateLine
 from dnslb.journal.codec.redaction import redact_state
 from dnslb.model.changed_keys import removed_keys, replaced_keys
 from dnslb.model.current_time import Now
-from dnslb.model.state.stored_state import RecordDecisions, State
+from dnslb.model.state.stored_state import RecordDecisions, State, merge_rows
 from dnslb.model.state.tables import RowChange, diff_tables
 
 _ORIGIN = "a line of the journal"
@@ -37,6 +39,13 @@ class StateLineEncoder:
         change = diff_tables(structs.replace(old_state, owned=state.owned), state)
         change = change or RowChange(State())
         updated = structs.replace(change.updated, owned={key: state.owned[key] for key in new_keys})
+        gone_flaps = None
+        if "guard" in change.replaced and (old_flaps := old_state.guard.flaps):
+            flaps = state.guard.flaps
+            flap_keys = replaced_keys(old_flaps, flaps)
+            gone_flaps = sorted(removed_keys(old_flaps, flaps, flap_keys))
+            guard = replace(state.guard, flaps={key: flaps[key] for key in flap_keys})
+            updated = structs.replace(updated, guard=guard)
         return StoredStateLine(
             at=now,
             state=msgspec.Raw(to_bytes(SavedState(redact_state(updated)), was_stored=True).strip()),
@@ -45,6 +54,7 @@ class StateLineEncoder:
             replaced=change.replaced,
             ticket=ticket,
             guard_age_s=guard_age_s,
+            gone_flaps=gone_flaps,
         )
 
 
@@ -65,7 +75,11 @@ class StateLineDecoder:
         change = RowChange(structs.replace(updated, owned={}), line.removed, line.replaced)
         state = self.state.apply(change)
         rrsets = {**dict.fromkeys(line.gone), **updated.owned}
-        self.state = state.apply(RecordDecisions(rrsets, state.guard))
+        guard = state.guard
+        if line.gone_flaps is not None:
+            changed_flaps = {**dict.fromkeys(line.gone_flaps), **guard.flaps}
+            guard = replace(guard, flaps=merge_rows(self.state.guard.flaps, changed_flaps))
+        self.state = state.apply(RecordDecisions(rrsets, guard))
         return self.state
 
     def _apply_earlier(self, line: StoredStateLine) -> State:

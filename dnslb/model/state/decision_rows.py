@@ -159,6 +159,11 @@ class Flaps:
     Stored only while the flap ``count`` is 0.
     """
 
+    def aged_by(self, elapsed_s: float) -> Flaps:
+        """Return the same history, with its ages measured ``elapsed_s`` later."""
+        returned_age_s = None if self.returned_age_s is None else self.returned_age_s + elapsed_s
+        return Flaps(self.count, returned_age_s, self.changed_age_s + elapsed_s, self.failures)
+
 
 @dataclass(frozen=True, slots=True)
 class GuardState:
@@ -172,6 +177,11 @@ class GuardState:
     """Seconds since each address was withdrawn for failing its health checks."""
     kept_out: frozenset[LbAddress] = frozenset()
     """The addresses that were withdrawn as unhealthy and need approval to be republished."""
+    flaps_age_s: float | None = None
+    """Seconds since the fixed time at which the ages in ``flaps`` are measured.
+
+    Later events have negative ages. None, as up to 0.13.0, measures them with the other ages.
+    """
 
 
 @dataclass(frozen=True, slots=True)

@@ -86,7 +86,7 @@ def test_restored_guard_keeps_its_remaining_window_and_held_withdrawals() -> Non
     held_ips = apply_limits(
         old_guard, [make_withdrawal("w", 3, 0.5)], {"w": 4}, GuardSettings(1.0, 60.0), NOW
     )[key]
-    snapshot = old_guard.to_stored({}, NOW.advanced_by(10))
+    snapshot = old_guard.to_stored(NOW.advanced_by(10))
     for age_s, budget in ((20.0, 0), (60.0, 2)):
         new_guard = WithdrawalGuard()
         new_guard.restore(snapshot, age_s, Now(5.0, 5.0, NOW.wall + 10 + age_s))
@@ -113,7 +113,7 @@ def test_stored_guard_state_is_small_and_yields_the_same_decisions() -> None:
                 make_withdrawal(lb, rng.randint(1, 4), 0.5)
                 for lb in rng.sample([*published_counts], 3)
             ]
-            snapshot = guard.to_stored({}, now)
+            snapshot = guard.to_stored(now)
             successor = WithdrawalGuard()
             successor.restore(snapshot, 0.0, now)
             assert snapshot.window is None or len(snapshot.window.base) <= 16
@@ -243,10 +243,10 @@ def test_server_withdrawn_at_two_providers_counts_as_one_withdrawal() -> None:
     withdrawals = [make_withdrawal(lb, 6) for lb in names]
     held_ips_by_key = apply_limits(guard, withdrawals, dict.fromkeys(names, 10), limits, NOW)
     assert {key.name: len(ips) for key, ips in held_ips_by_key.items()} == dict.fromkeys(names, 1)
-    snapshot = guard.to_stored({}, NOW)
+    snapshot = guard.to_stored(NOW)
     new_guard = WithdrawalGuard()
     new_guard.restore(snapshot, 0.0, NOW)
-    assert new_guard.to_stored({}, NOW) == snapshot
+    assert new_guard.to_stored(NOW) == snapshot
     published_counts = dict.fromkeys(names, 9)
     assert not apply_limits(
         WithdrawalGuard(), [make_withdrawal(lb, 6) for lb in names], published_counts, limits, NOW

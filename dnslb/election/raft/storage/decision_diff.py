@@ -2,7 +2,8 @@
 
 In a large installation, the withdrawal guard's state takes megabytes, and one decision changes
 little of it. Ages are stored relative to a fixed point in time, the *anchor*, so that the passage
-of time alone is not a change. Events after the anchor have negative ages.
+of time alone is not a change. Events after the anchor have negative ages. The flap history has
+a fixed reference time of its own, so its rows are compared and stored as they are.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -80,6 +81,8 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
 
     True adds an endpoint to the set, and False removes it.
     """
+    flaps_age_s: float | None = None
+    """See `GuardState.flaps_age_s`."""
 
     def apply(self, state: State) -> State:
         """Return ``state`` with this step applied.
@@ -92,7 +95,9 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         held_updates_by_key = {
             key: h and replace(h, age_s=h.age_s - past_s) for key, h in self.held.items()
         }
-        flaps_by_member = {key: row and _from_row(row, past_s) for key, row in self.flaps.items()}
+        flaps = {key: row and Flaps(*row) for key, row in self.flaps.items()}
+        if self.flaps_age_s is None:
+            flaps = {key: row and row.aged_by(-past_s) for key, row in flaps.items()}
         kept_out_members = old_guard.kept_out.difference(self.kept_out).union(
             member for member, is_kept in self.kept_out.items() if is_kept
         )
@@ -103,10 +108,11 @@ class DecisionStep(Struct, frozen=True, array_like=True, forbid_unknown_fields=T
         guard = GuardState(
             self._updated_window(old_guard.window),
             merge_rows(old_guard.held, held_updates_by_key),
-            merge_rows(old_guard.flaps, flaps_by_member),
+            merge_rows(old_guard.flaps, flaps),
             self.episodes,
             merge_rows(old_guard.withdrawal_ages, loss_ages),
             kept_out_members,
+            None if self.flaps_age_s is None else self.flaps_age_s - past_s,
         )
         decisions = RecordDecisions(self.owned, guard, self.zone_locations, self.zone_holders)
         return decisions.apply(state)
@@ -159,7 +165,8 @@ def diff_decisions(record: RecordDecisions, old: GuardState, *, since_wall: floa
     """
     new_guard = record.guard
     shift_s = _anchor_age_s(old, new_guard)
-    flaps = _diff_mappings(old.flaps, new_guard.flaps, partial(_is_same_flaps, shift_s))
+    flaps_shift_s = shift_s if new_guard.flaps_age_s is None else 0.0
+    flaps = _diff_mappings(old.flaps, new_guard.flaps, partial(_is_same_flaps, flaps_shift_s))
     step = DecisionStep(
         since_wall,
         shift_s,
@@ -174,6 +181,7 @@ def diff_decisions(record: RecordDecisions, old: GuardState, *, since_wall: floa
         zone_locations=_order_zone_locations(record.zone_locations),
         kept_out=dict.fromkeys(old.kept_out - new_guard.kept_out, False)
         | dict.fromkeys(new_guard.kept_out - old.kept_out, True),
+        flaps_age_s=new_guard.flaps_age_s,
     )
     return _with_window(step, old.window, new_guard.window)
 
@@ -209,11 +217,6 @@ def _anchor_age_s(old_guard: GuardState, new_guard: GuardState) -> float:
         new_guard.withdrawal_ages[member] - age_s
         for member, age_s in islice(old_guard.withdrawal_ages.items(), _SAMPLE_SIZE)
         if member in new_guard.withdrawal_ages
-    ]
-    age_increases += [
-        new_guard.flaps[member].changed_age_s - flaps.changed_age_s
-        for member, flaps in islice(old_guard.flaps.items(), _SAMPLE_SIZE)
-        if member in new_guard.flaps
     ]
     age_increases += [
         new_guard.held[key].age_s - hold.age_s
@@ -253,13 +256,6 @@ def _flaps_to_row(flaps: Flaps | None) -> _FlapRow | None:
     if flaps is None:
         return None
     return flaps.count, flaps.returned_age_s, flaps.changed_age_s, flaps.failures
-
-
-def _from_row(row: _FlapRow, anchor_age_s: float) -> Flaps:
-    """Decode a flap history, with its ages measured at the anchor."""
-    count, returned_age_s, changed_age_s, failures = row
-    returned_age_s = None if returned_age_s is None else returned_age_s - anchor_age_s
-    return Flaps(count, returned_age_s, changed_age_s - anchor_age_s, failures)
 
 
 def _is_same_hold(shift_s: float, old_hold: HeldWithdrawals, new_hold: HeldWithdrawals) -> bool:

@@ -235,7 +235,7 @@ def test_new_leader_has_the_same_withdrawal_budget_after_any_partial_step(
     published_counts, start_time = dict.fromkeys(lb_names, 2), Now(100.0, 100.0, 100.0)
     leader_guard = WithdrawalGuard()
     assert not apply_limits(leader_guard, withdrawals, published_counts, settings, start_time)
-    decisions = RecordDecisions({}, leader_guard.to_stored({}, start_time))
+    decisions = RecordDecisions({}, leader_guard.to_stored(start_time))
     machine = machine_with_guard(replace(guard_memory(), held={}))
     steps = list(machine.as_diff(decisions).split(60.0))
     assert len(steps) > 20
