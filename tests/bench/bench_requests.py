@@ -10,12 +10,11 @@ the log of one of its three nginx servers, so they omit port checks. The columns
 """
 
 import argparse
-import bisect
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import ExitStack
 
-from tests.bench.bench_hosting import SETTLE_S, STATUS_POLL_S, Trial, open_trial
+from tests.bench.bench_hosting import QUIET_S, STATUS_POLL_S, Trial, open_trial, peak_count
 from tests.bench.options import bounded
 from tests.bench.output import Table
 from tests.bench.side_by_side.baseline import add_baseline_option
@@ -40,17 +39,12 @@ def steady(trial: Trial) -> None:
 
 def failure(trial: Trial) -> None:
     trial.measure("application")
-    time.sleep(PHASE_S - SETTLE_S)
+    time.sleep(PHASE_S - QUIET_S)
 
 
 def recovery(trial: Trial) -> None:
     trial.measure_fix()
-    time.sleep(PHASE_S)
-
-
-def peak_count(times: Sequence[float], window_s: float) -> int:
-    counts = (bisect.bisect_left(times, at + window_s) - n for n, at in enumerate(times))
-    return max(counts, default=0)
+    time.sleep(PHASE_S - QUIET_S)
 
 
 def measure(program: str, name_count: int, options: argparse.Namespace) -> list[str]:
@@ -62,14 +56,16 @@ def measure(program: str, name_count: int, options: argparse.Namespace) -> list[
             phase(trial)
             times = sorted(trial.application_server.request_times()[earlier_count:])
             cells.append(f"{peak_count(times, 1)}; {peak_count(times, 10)}")
-        return [*cells, trial.results["application"], trial.results["fix"]]
+        return [*cells, trial.cell("application"), trial.cell("fix")]
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     count = bounded(int, 1, NAMES_MAX)
     parser.add_argument("--names", type=count, nargs="+", default=[1, 12, 60, 2000])
     add_baseline_option(parser)
-    parser.set_defaults(members=1, share=None, timeout=300)
+    parser.set_defaults(
+        members=1, share=None, timeout=300, rounds=1, dual_stack=False, no_https=False
+    )
 
 
 def run(options: argparse.Namespace) -> Iterator[Table]:

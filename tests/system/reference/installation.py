@@ -96,6 +96,7 @@ class ReferenceInstallation:
         has_ipv6: bool = True,
         has_server_names: bool = False,
         has_application: bool = False,
+        has_https: bool = True,
         zone_per_name: bool = False,
         bind_options: str | None = None,
         daemon_command: Sequence[str] = DAEMON_COMMAND,
@@ -106,6 +107,7 @@ class ReferenceInstallation:
         self.has_server_names = has_server_names
         self._has_ipv6 = has_ipv6
         self._has_application = has_application
+        self._has_https = has_https
         self._stack = stack
         self.standby_names = [f"app{i + 1}.{ZONE}" for i in range(standby_count)]
         self.shared_names = [f"shop{i + 1}.{ZONE}" for i in range(name_count - standby_count)]
@@ -155,6 +157,7 @@ class ReferenceInstallation:
             self.netns,
             self._certificate,
             has_application=self._has_application,
+            has_https=self._has_https,
         )
         self._stack.callback(server.stop)
         return server

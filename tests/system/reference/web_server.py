@@ -25,7 +25,7 @@ def addresses_of_server(number: int) -> tuple[str, str]:
 class WebServer:
     """One server, which runs until `stop`. ``certificate`` is a file with the key and the chain.
 
-    Without an application, nginx itself responds at once.
+    Without an application, nginx itself responds at once. Without HTTPS, port 443 is closed.
     """
 
     def __init__(
@@ -37,6 +37,7 @@ class WebServer:
         certificate: Path,
         *,
         has_application: bool,
+        has_https: bool = True,
     ) -> None:
         self.name = name
         self.addresses = addresses_of_server(number)
@@ -45,6 +46,7 @@ class WebServer:
         self.application = Application(netns) if has_application else None
         self._netns = netns
         self._certificate = certificate
+        self._has_https = has_https
         self._nginx = ExitStack()
         self._hang = ExitStack()
         self._silent_port = free_port()
@@ -68,21 +70,25 @@ class WebServer:
         if has_ipv4:
             hosts.append(self.ipv4)
         percentiles = " ".join(f"10% {percentile};" for percentile in _PERCENTILES[:-1])
+        redirect_block = f"""
+            server {{
+                {" ".join(f"listen {host}:80;" for host in hosts)}
+                return 301 https://$host$request_uri;
+            }}"""
+        website_port = "443 ssl" if self._has_https else "80"
         http_block = f"""
             log_format times $msec;
             access_log request-times.log times;
             split_clients $request_id $percentile {{ {percentiles} * 100; }}
+            {redirect_block if self._has_https else ""}
             server {{
-                {" ".join(f"listen {host}:80;" for host in hosts)}
-                return 301 https://$host$request_uri;
-            }}
-            server {{
-                {" ".join(f"listen {host}:443 ssl;" for host in hosts)}
+                {" ".join(f"listen {host}:{website_port};" for host in hosts)}
                 {" ".join(f"listen {host}:8080;" for host in hosts)}
                 ssl_protocols TLSv1.2 TLSv1.3;  # nginx 1.22 does not enable TLS 1.3 by itself.
                 ssl_certificate {self._certificate};
                 ssl_certificate_key {self._certificate};
                 if (-f {self.directory}/fails-$percentile) {{ return 502; }}
+                if (-f {self.directory}/broken-$host) {{ return 502; }}
                 if (-f {self.directory}/hangs) {{ rewrite ^ /hang last; }}
                 location = /hang {{ proxy_pass http://{HOST}:{self._silent_port}; }}
                 {content}
@@ -123,6 +129,13 @@ class WebServer:
         """Return the wall-clock time at which each request so far has ended."""
         *complete_lines, _ = (self.directory / "request-times.log").read_text().split("\n")
         return [float(line) for line in complete_lines]
+
+    def break_website(self, name: str) -> None:
+        """Respond to all requests for one website with 502."""
+        (self.directory / f"broken-{name}").touch()
+
+    def fix_website(self, name: str) -> None:
+        (self.directory / f"broken-{name}").unlink()
 
     def fail_requests(self, percent: int) -> None:
         """Respond to this share of the requests with 502, and keep the connections open."""
