@@ -211,6 +211,7 @@ class UpstreamSession:
             origins_by_index=_reindex(report.origins, indices) if report else {},
             https_redirects={i for i, index in enumerate(indices) if index in redirects},
             pass_ages_s=_reindex(_pass_ages_at(report, now_mono), indices) if report else {},
+            error_counts=_reindex(report.error_counts or {}, indices) if report else {},
         )
         with self._logging_failures("send reports to"):
             await self.upstream.post_statuses(body, rich=fetched_list.is_rich)

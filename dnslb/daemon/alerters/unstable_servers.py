@@ -21,16 +21,18 @@ from dnslb.api.server_names import (
     server_of,
 )
 from dnslb.api.text import join_limited
-from dnslb.daemon.alerters.overloaded_servers import ErrorCount, OverloadAlerter, count_errors
+from dnslb.daemon.alerters.overloaded_servers import OverloadAlerter
+from dnslb.daemon.alerters.reported_errors import ReportedErrors
 from dnslb.decide.selection.overrides import find_override
 from dnslb.decide.status.explanations import format_time
 from dnslb.incidents.check_error_rates import ErrorRate, high_error_rates
-from dnslb.model.balancers.auto_checks import needs_turns
 from dnslb.model.balancers.loadbalancer import rtype_of
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.state.decision_settings import Settings
+from dnslb.model.views.error_counts import count_errors
 from dnslb.model.views.recurrence import RecentChecks, RepeatedFailures
 from dnslb.model.views.status import AlertFacts, ControllerStatus, LoadBalancerView, worst_severity
+from dnslb.model.votes.server_errors import ErrorCount
 from dnslb.ports import Alerts
 
 UPDATE_INTERVAL_S = 5.0
@@ -65,15 +67,19 @@ class _Evidence:
 
 
 class UnstableServerAlerter:
-    """Keeps the warnings of the kind `unstable` up to date. ``agent`` is the built-in agent."""
+    """Keeps the warnings of the kind `unstable` up to date.
 
-    def __init__(self, alerts: Alerts, agent: str) -> None:
+    ``agent`` is the built-in agent. While it does not run, ``reported_errors`` shows an overload.
+    """
+
+    def __init__(self, alerts: Alerts, agent: str, reported_errors: ReportedErrors) -> None:
+        self._reported_errors = reported_errors
         self._alerts = alerts
         self._agent = agent
         self._reported: Collection[str] = ()
         self._planned_names: set[str] = set()
         """The names that were in maintenance at the last update."""
-        self._overloads = OverloadAlerter(alerts, agent)
+        self._overloads = OverloadAlerter(alerts)
 
     def update(
         self, status: ControllerStatus, settings: Settings, histories: CheckHistories | None
@@ -86,19 +92,21 @@ class UnstableServerAlerter:
             for failures in view.repeated_failures:
                 by_server[failures.address].names.add(view.name)
                 by_server[failures.address].failures.append(failures)
-        count_by_address: dict[str, ErrorCount] = {}
-        if histories is not None:
+        if histories is None:
+            counts_by_agent = self._reported_errors.by_agent(
+                settings, is_planned=lambda monitor: _is_planned(monitor, status, settings)
+            )
+        else:
+            own_counts: dict[Monitor, ErrorCount] = {}
             self._forget_planned_failures(status, settings, histories)
-            for monitors in _suspect_ports(histories, settings):
+            for monitors in settings.monitors.on_ports_of(histories.intermittent_monitors()):
                 for use, rate in self._judge_port(monitors, status, settings, histories):
                     by_server[use.address].names.add(use.name)
                     by_server[use.address].error_rates.append(rate)
-                count = count_errors(filter(needs_turns, monitors), histories.recent_checks)
-                if count.errors:
-                    host = monitors[0].host  # Of its ports, the one with the most errors counts.
-                    count_by_address[host] = max(count, count_by_address.get(host, count))
+                own_counts |= count_errors(monitors, histories.recent_checks)
                 yield
-        self._overloads.update(status, count_by_address)
+            counts_by_agent = {self._agent: own_counts}
+        self._overloads.update(status, counts_by_agent)
         servers = sorted(by_server, key=lambda a: (a not in self._reported, a))[:SERVERS_MAX]
         for address in set(self._reported).difference(servers):
             self._alerts.clear(Kind.UNSTABLE, address)
@@ -209,13 +217,8 @@ def _has_other_flapped(view: LoadBalancerView, addresses: Collection[str]) -> bo
     )
 
 
-def _suspect_ports(histories: CheckHistories, settings: Settings) -> Iterator[list[Monitor]]:
-    """Yield all checks of each address, port and protocol for which one has recently failed."""
-    ports = dict.fromkeys((m.host, m.port, m.protocol) for m in histories.intermittent_monitors())
-    for host, port, protocol in ports:
-        on_port = settings.monitors.by_host_port.get((host, port), ())
-        if monitors := [monitor for monitor in on_port if monitor.protocol == protocol]:
-            yield monitors
+def _is_planned(monitor: Monitor, status: ControllerStatus, settings: Settings) -> bool:
+    return status.has_all_names and not any(_uses(monitor, status, settings))
 
 
 def _uses(monitor: Monitor, status: ControllerStatus, settings: Settings) -> Iterator[_Use]:

@@ -6,7 +6,7 @@ agents use until they fetch the list again.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, fields
 from functools import cached_property
 from itertools import compress, count
@@ -256,6 +256,13 @@ class MonitorList:
     def by_host_port(self) -> dict[tuple[str, int], list[Monitor]]:
         """The monitors grouped by (address, port)."""
         return group_by(self.monitors, lambda monitor: (monitor.host, monitor.port))
+
+    def on_ports_of(self, monitors: Iterable[Monitor]) -> Iterator[list[Monitor]]:
+        """Yield all checks of each address, port and protocol that one of ``monitors`` has."""
+        for host, port, protocol in dict.fromkeys((m.host, m.port, m.protocol) for m in monitors):
+            on_port = self.by_host_port.get((host, port), ())
+            if checks := [monitor for monitor in on_port if monitor.protocol == protocol]:
+                yield checks
 
     def __len__(self) -> int:
         return len(self.monitors)

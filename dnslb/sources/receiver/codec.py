@@ -24,6 +24,7 @@ from dnslb.model.checks.monitor import Monitor
 from dnslb.model.checks.response_origin import OriginNote
 from dnslb.model.sanitize_text import MESSAGE_LENGTH_MAX, sanitize_message
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, VOTE_STATES
+from dnslb.model.votes.server_errors import ErrorCount
 from dnslb.sources.receiver.messages import (
     RecheckRequests,
     WireCheck,
@@ -110,6 +111,8 @@ class MatchedVotes:
     """See `Report.https_redirects`."""
     pass_ages_s: Mapping[int, float] | None = None
     """See `Report.pass_ages_s`."""
+    error_counts: Mapping[int, ErrorCount] | None = None
+    """See `Report.error_counts`."""
 
 
 class WireMonitors:
@@ -247,6 +250,7 @@ class WireMonitors:
             origins_by_index={i: r.origin for i, r in results.items() if r.origin is not None},
             https_redirects=frozenset(i for i, r in results.items() if r.redirects_to_https),
             pass_ages_s={i: r.pass_age_s for i, r in results.items() if r.pass_age_s is not None},
+            error_counts={i: ErrorCount(*r.errors) for i, r in results.items() if r.errors},
         )
 
 
@@ -425,6 +429,7 @@ def encode_statuses(
     origins_by_index: Mapping[int, OriginNote] = frozendict(),
     https_redirects: Container[int] = (),
     pass_ages_s: Mapping[int, float] = frozendict(),
+    error_counts: Mapping[int, ErrorCount] = frozendict(),
 ) -> bytes:
     """Encode an agent's votes as a POST body, in the format and order of the fetched list.
 
@@ -443,6 +448,7 @@ def encode_statuses(
                 origin=origins_by_index.get(i),
                 redirects_to_https=votes[i] == UP and i in https_redirects,
                 pass_age_s=pass_ages_s.get(i),
+                errors=error_counts.get(i),
             )
             for id_, i in zip(monitor_list.ids, monitor_list.monitor_indexes, strict=True)
             if i is not None and (votes[i] != UNKNOWN or (is_complete and i in reasons))

@@ -23,6 +23,8 @@ from dnslb.model.votes.health import VerdictState
 
 RECHECKS_MAX = 100
 
+type CheckCount = Annotated[int, Meta(ge=0, le=10**9)]
+
 
 class WireHttp(Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """The wire form of `HttpOptions`."""
@@ -200,6 +202,8 @@ class WireResult(Struct, gc=False, frozen=True, omit_defaults=True):
     redirects_to_https: bool = False
     pass_age_s: Annotated[float, Meta(ge=0, le=1e9)] | None = None
     """How long before the report was sent a passing check started; see `Report.pass_ages_s`."""
+    errors: tuple[CheckCount, CheckCount] | None = None
+    """The fields of `ErrorCount`; see `Report.error_counts`."""
 
 
 class WireReport(Struct, frozen=True):

@@ -269,6 +269,7 @@ class AgentPostHandler:
             origins=match.origins_by_index,
             https_redirects=match.https_redirects,
             pass_ages_s=match.pass_ages_s,
+            error_counts=match.error_counts,
         )
 
 

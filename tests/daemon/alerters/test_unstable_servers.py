@@ -8,6 +8,7 @@ import pytest
 from dnslb.control.metrics.alerts import unstable_series
 from dnslb.control.why import why_message
 from dnslb.daemon.alerters.registry import ActiveAlerts
+from dnslb.daemon.alerters.reported_errors import ReportedErrors
 from dnslb.daemon.alerters.unstable_servers import UPDATE_INTERVAL_S, UnstableServerAlerter
 from dnslb.sources.prober.result import PASS_RESULT, timed_out
 from tests.decide.controller_sim import make_balancer, make_endpoint
@@ -36,7 +37,7 @@ class Installation:
         self.broken_path = None
         self.checks = ScheduleSim(self.sim.settings.monitors, self.respond)
         self.alerts = ActiveAlerts(lambda: self.sim.now.wall, lambda: None)
-        self.alerter = UnstableServerAlerter(self.alerts, "a1")
+        self.alerter = UnstableServerAlerter(self.alerts, "a1", ReportedErrors(float))
         self.run(360, error_rate=0)
 
     def respond(self, monitor, _now):
@@ -155,7 +156,11 @@ def test_drain_is_not_suggested_once_another_server_flaps(other, failure_count, 
             sim.vote_all({address: vote})
             sim.wait(8)
     alerts = ActiveAlerts(lambda: sim.now.wall, lambda: None)
-    list(UnstableServerAlerter(alerts, "a1").update(sim.status, sim.settings, None))
+    list(
+        UnstableServerAlerter(alerts, "a1", ReportedErrors(float)).update(
+            sim.status, sim.settings, None
+        )
+    )
     (warning,) = (a for a in alerts.merge_into(sim.status).attention if a.kind == "unstable")
     assert ("dnslbctl drain" in warning.next) == suggests_drain
 

@@ -186,7 +186,8 @@ def test_examples_cover_every_event_type() -> None:
             Report,
             (
                 "agent monitors votes arrived_mono arrived_wall reasons complete age_s sent_wall "
-                "stored via cert_expiries is_cut_off origins https_redirects pass_ages_s"
+                "stored via cert_expiries is_cut_off origins https_redirects pass_ages_s "
+                "error_counts"
             ),
         ),
         (

@@ -281,7 +281,12 @@ def test_rich_statuses_are_matched_by_id_in_any_order() -> None:
         result(TCP_MONITOR, "down"),
     ]
     expected_votes = MatchedVotes(
-        bytes([UP, DOWN, DOWN]), decode_reasons({2: "refused"}), True, "id", pass_ages_s={}
+        bytes([UP, DOWN, DOWN]),
+        decode_reasons({2: "refused"}),
+        True,
+        "id",
+        pass_ages_s={},
+        error_counts={},
     )
     assert match_rich(monitors, *statuses) == expected_votes
     assert match_rich(monitors, statuses[1], statuses[2], statuses[0]) == expected_votes
@@ -294,7 +299,7 @@ def test_rich_statuses_of_removed_monitors_are_ignored() -> None:
         result(HTTP_MONITOR, "up"),
     )
     assert matched_votes == MatchedVotes(
-        bytes([UP]), {}, True, "id", unmatched_count=1, pass_ages_s={}
+        bytes([UP]), {}, True, "id", unmatched_count=1, pass_ages_s={}, error_counts={}
     )
 
 
@@ -308,7 +313,9 @@ def test_status_for_old_monitor_id_does_not_match_changed_monitor() -> None:
 def test_rich_report_says_whether_it_is_complete() -> None:
     monitors = make_wire_monitors(HTTP_MONITOR, OTHER_TCP_MONITOR)
     matched_votes = match_rich(monitors, result(OTHER_TCP_MONITOR, "up"), complete=False)
-    assert matched_votes == MatchedVotes(bytes([UNKNOWN, UP]), {}, False, "id", pass_ages_s={})
+    assert matched_votes == MatchedVotes(
+        bytes([UNKNOWN, UP]), {}, False, "id", pass_ages_s={}, error_counts={}
+    )
 
 
 def test_duplicate_id_is_one_vote_if_consistent_and_otherwise_unknown() -> None:

@@ -24,6 +24,7 @@ from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNKNOWN, UP, Report
+from dnslb.model.votes.server_errors import ErrorCount
 from dnslb.net.watchable import Watchable
 from tests.election.raft.daemons import raft_cluster
 from tests.fake_clock import FakeClock
@@ -101,6 +102,18 @@ async def test_passes_are_relayed_for_the_checks_that_both_members_have(
     own_monitors = MonitorList((MONITOR_3, MONITOR_1), (0, 1))
     (report,) = await relay_report(make_report("a", pass_ages_s=sent), own_monitors)
     assert report.pass_ages_s == received
+
+
+@pytest.mark.parametrize(
+    ("sent", "received"),
+    [(None, None), ({}, {}), ({0: ErrorCount(2, 9), 1: ErrorCount(1, 9)}, {1: (2, 9)})],
+)
+async def test_error_counts_are_relayed_for_the_checks_that_both_members_have(
+    autojump_clock: Clock, sent: dict[int, ErrorCount] | None, received: object
+) -> None:
+    own_monitors = MonitorList((MONITOR_3, MONITOR_1), (0, 1))
+    (report,) = await relay_report(make_report("a", error_counts=sent), own_monitors)
+    assert report.error_counts == received
 
 
 @pytest.mark.parametrize("vote", [DOWN, UNKNOWN], ids=["passed before", "unchecked"])
