@@ -45,10 +45,20 @@ class TxtRecordQuerier:
         serial = response if isinstance(response, QueryFailure) else to_serial(question, response)
         if isinstance(serial, QueryFailure):
             return
-        response = await self._client.exchange(server, Question(name, "TXT"), QUERY_S_MAX)
-        if isinstance(response, QueryFailure) or not is_authoritative(response):
-            return
-        rrset = response.find_rrset(name, TXT)
-        # Strip the length byte. Only TXT records that consist of a single string matter here.
-        texts = tuple(rdata[1:].decode("latin-1") for rdata in rrset.rdatas) if rrset else ()
-        served_texts.append(TxtQueryResult(serial, texts, server.detected))
+        texts = await query_texts(self._client, server, name)
+        if not isinstance(texts, QueryFailure):
+            served_texts.append(TxtQueryResult(serial, texts, server.detected))
+
+
+async def query_texts(
+    client: DnsQueryClient, server: NameServer, name: str
+) -> tuple[str, ...] | QueryFailure:
+    """Return the TXT records that a server has at ``name``, or why its response is unusable."""
+    response = await client.exchange(server, Question(name, "TXT"), QUERY_S_MAX)
+    if isinstance(response, QueryFailure):
+        return response
+    if not is_authoritative(response):
+        return QueryFailure("gives no authoritative response")
+    rrset = response.find_rrset(name, TXT)
+    # Strip the length byte. Only TXT records that consist of a single string matter here.
+    return tuple(rdata[1:].decode("latin-1") for rdata in rrset.rdatas) if rrset else ()
