@@ -86,6 +86,10 @@ class HandoverPolicy:
         times = {peer: ts for peer, ts in self._attempt_mono.items() if now - ts < _BACKOFF_RESET_S}
         self._attempt_mono = times | {member: now}
 
+    def last_attempt_mono(self, member: str) -> float:
+        """Return when a handover to ``member`` was last tried, so that members can take turns."""
+        return self._attempt_mono.get(member, -math.inf)
+
     def handover_count(self, now_mono: float) -> int:
         """Return the number of handovers since the backoff was last reset."""
         return self._handover_count if now_mono - self._last_handover_mono < _BACKOFF_RESET_S else 0
@@ -131,8 +135,7 @@ class HandoverPolicy:
             for member, reply in replies_by_peer.items()
             if all(map(reply.successes.get, reachable_providers))
         }
-        times = self._attempt_mono
         successor = max(
-            gains, key=lambda peer: (gains[peer], -times.get(peer, -math.inf)), default=None
+            gains, key=lambda peer: (gains[peer], -self.last_attempt_mono(peer)), default=None
         )
         return successor if successor is not None and gains[successor] else None

@@ -75,12 +75,17 @@ class SimulatedProvider:
         self._sim.probe_counts[self._member, self._name] += 1
         await self.call("read")
 
+    async def rehearse(self, zone, names):
+        self._sim.permission_test_counts[self._member] += 1
+        await self.call("permission test")
+
 
 class SimulatedMember:
     """Implements `SuccessorCandidates` for its `HandoverManager`, and replaces the controller."""
 
     def __init__(self, sim, name):
         self.sim, self.name, self.changes_by_provider = sim, name, {}
+        self.has_failed_test = name in sim.unready
         self.alerts = ActiveAlerts(trio.current_time, lambda: None)
         self.providers = {
             provider: SimulatedProvider(sim, name, provider) for provider in sim.providers
@@ -98,7 +103,7 @@ class SimulatedMember:
             digest="other" if name in sim.misconfigured else "same",
         )
         self.bundles_by_provider = {
-            provider_name: ProviderBundle(provider, provider, is_watched=sim.is_watched)
+            provider_name: ProviderBundle(provider, provider, provider, is_watched=sim.is_watched)
             for provider_name, provider in self.providers.items()
         }
         context = HandoverContext(
@@ -112,7 +117,10 @@ class SimulatedMember:
             record_event=lambda kind, message: sim.log_entries.append(message),
             get_wanted_config=self._desired_config,
         )
-        self.handover = HandoverManager(self, context)
+        self.handover = HandoverManager(self, context, self)
+
+    def record_refusal(self, write, error):
+        self.has_failed_test = True
 
     def _desired_config(self):
         sim = self.sim
@@ -183,7 +191,7 @@ class SimulatedMember:
     async def _write(self, provider):
         start_time = trio.current_time()
         plan = SimpleNamespace(
-            zone=zone_of(provider), state="applying", plan_id=(provider, start_time)
+            zone=zone_of(provider), state="applying", plan_id=(provider, start_time), keys=()
         )
         self.changes_by_provider[provider] = plan
         failure = Failure("unknown", "the write was interrupted", is_cancelled=True)
@@ -199,7 +207,8 @@ class SimulatedMember:
 class HandoverSim:
     """A simulated cluster.
 
-    ``behaviour`` maps (member, provider, "read" or "write") to the outcome of a call made now.
+    ``behaviour`` maps (member, provider, "read", "write" or "permission test") to the outcome of
+    a call made now.
     ``old`` are members of a release without hand-over. With ``is_watched``, the provider is like
     BIND rather than a hosted service.
     """
@@ -214,6 +223,8 @@ class HandoverSim:
     active_digest: str | None = None
     """The digest of the active configuration: "same", or "other" for the ``misconfigured``."""
     not_ready: tuple = ()
+    unready: tuple = ()
+    """Members that have failed a permission test of their own."""
     failing_successors: tuple = ()
     """Members to which a hand-over fails."""
     lease_lapses_after_s: float = float("inf")
@@ -226,6 +237,7 @@ class HandoverSim:
     """Seconds from the failure of an endpoint to its write."""
     log_entries: list = field(default_factory=list)
     probe_counts: Counter = field(default_factory=Counter)
+    permission_test_counts: Counter = field(default_factory=Counter)
 
     def start(self, nursery):
         self.pending_failovers_by_provider = {provider: deque() for provider in self.providers}

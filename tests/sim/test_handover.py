@@ -177,7 +177,7 @@ def test_each_new_leader_reaches_more_providers_under_lasting_faults(fault_count
 
 @pytest.mark.parametrize("outcome", [DENIED, DOWN])
 @pytest.mark.parametrize("is_watched", [True, False])
-def test_provider_that_refuses_only_writes_never_moves_the_leadership(outcome, is_watched):
+def test_failed_writes_move_nothing_while_the_permission_test_passes(outcome, is_watched):
     sim = HandoverSim(
         lambda m, p, operation: outcome if operation == "write" else OK, is_watched=is_watched
     )
@@ -474,3 +474,49 @@ def test_leader_that_is_cut_off_hands_over_although_its_lease_keeps_lapsing():
 
     simulate(sim, 60, background_task=lapse)
     assert len(successors(sim)) == 1
+
+
+def read_only(*targets):
+    """Return a behaviour in which the named members, or (member, provider) pairs, may only read."""
+
+    def behaviour(member, provider, operation):
+        is_denied = member in targets or (member, provider) in targets
+        return DENIED if is_denied and operation != "read" else OK
+
+    return behaviour
+
+
+@pytest.mark.parametrize("is_watched", [True, False], ids=["bind", "hosted"])
+@pytest.mark.parametrize("call_s", [0.01, 2.0])
+def test_leader_that_may_only_read_hands_over_to_a_member_that_may_write(is_watched, call_s):
+    sim = simulate(HandoverSim(read_only("m1", "m2"), is_watched=is_watched, call_s=call_s), 900)
+    assert [member for _, member in sim.handovers] == ["m3"]
+    assert max(sim.failover_times_s) < 10 + 10 * call_s
+    assert "because it may not update zone example.org: access denied" in sim.log_entries[0]
+
+
+@pytest.mark.parametrize(("is_watched", "interval_s"), [(True, 30), (False, 300)])
+def test_read_only_key_of_all_members_moves_nothing_and_is_rarely_tested(is_watched, interval_s):
+    sim = simulate(HandoverSim(read_only("m1", "m2", "m3"), is_watched=is_watched), 1800)
+    assert not sim.handover_attempt_count
+    assert 0 < max(sim.permission_test_counts.values()) <= 1800 / interval_s + 1
+
+
+def test_members_that_each_lack_another_permission_do_not_pass_the_leadership_around():
+    behaviour = read_only(("m1", "a"), ("m2", "b"), ("m3", "a"))
+    sim = simulate(HandoverSim(behaviour, providers=("a", "b")), 3600, failures_every_s=60)
+    assert len(sim.handovers) == len({member for _, member in sim.handovers} - {"m1"}) <= 2
+
+
+def test_member_that_has_failed_its_own_test_declines_a_refused_write():
+    sim = simulate(HandoverSim(read_only("m1"), unready=("m2",)), 300)
+    assert [member for _, member in sim.handovers] == ["m3"]
+
+
+def test_refused_write_does_not_move_the_leadership_to_a_member_that_lacks_a_provider():
+    denials, outage = read_only(("m1", "a")), outage_behaviour(DOWN, ("m2", "b"), ("m3", "b"))
+
+    def behaviour(*call):
+        return denials(*call) if outage(*call) == OK else DOWN
+
+    assert not simulate(HandoverSim(behaviour, providers=("a", "b")), 300).handovers

@@ -9,6 +9,8 @@ from collections.abc import Mapping
 import trio
 
 from dnslb.daemon.handover.context import HandoverContext, error_text
+from dnslb.daemon.handover.leader_readiness import DnsReadiness
+from dnslb.daemon.handover.permission_probe import PermissionProbe
 from dnslb.daemon.handover.provider_probe import ProviderProbes
 from dnslb.model.election.successor_probe_messages import (
     PROBE_REPLY_WAIT_S_MAX,
@@ -36,8 +38,16 @@ class HandoverFollower:
     reach.
     """
 
-    def __init__(self, probes: ProviderProbes, context: HandoverContext) -> None:
+    def __init__(
+        self,
+        probes: ProviderProbes,
+        context: HandoverContext,
+        permissions: PermissionProbe,
+        readiness: DnsReadiness,
+    ) -> None:
         self._probes = probes
+        self._permissions = permissions
+        self._readiness = readiness
         self._context = context
         self._probe_requested_mono = -math.inf
         self._handover_count = 0
@@ -90,6 +100,12 @@ class HandoverFollower:
         start_mono = mono_s()
         if request.digest != settings.digest or not self._context.is_ready():
             return ProbeReply({})
+        permission_test = None
+        if request.refused_write is not None:
+            if not self._readiness.has_failed_test:
+                permission_test = self._permissions.get_or_start(request.refused_write)
+            if permission_test is None or permission_test.error is not None:
+                return ProbeReply({})
         stalled_ids = {name for name, (target, _) in self._unreachable.items() if target.is_stalled}
         probes = self._probes.for_providers(
             provider
@@ -120,7 +136,10 @@ class HandoverFollower:
             async with trio.open_nursery() as nursery:
                 for provider in sorted(probes.keys() - healthy_providers):
                     nursery.start_soon(probe_failing_provider, provider)
-        return ProbeReply({provider: count_successes(provider) for provider in probes})
+            if permission_test is not None:
+                await permission_test.done.wait()
+        may_write = permission_test is not None and permission_test.has_passed
+        return ProbeReply({provider: count_successes(provider) for provider in probes}, may_write)
 
     def raise_alert(
         self,

@@ -4,9 +4,9 @@ A failed call or a write that hangs makes the leader probe that provider; BIND a
 cheap enough to be probed all the time. While a probe fails, the leader probes in rounds, and asks
 the other members to do the same. `HandoverPolicy` decides from the results.
 
-Leader and members use the same probe, a read. So a provider that refuses only writes never moves
-the leadership (`leadership.md` 1.9). One that passes probes but leaves real calls unanswered counts
-as unreachable (`UnansweredCallTracker`).
+Leader and members use the same probe, a read. A provider that passes probes but leaves real calls
+unanswered counts as unreachable (`UnansweredCallTracker`). One that refuses only writes is left to
+`RefusedWriteHandover`.
 """
 
 from collections.abc import Mapping
@@ -18,7 +18,10 @@ import trio
 from dnslb.daemon.handover.active_config import ActiveConfigHandover
 from dnslb.daemon.handover.context import HandoverContext, error_text
 from dnslb.daemon.handover.follower import TICK_S, HandoverFollower
+from dnslb.daemon.handover.leader_readiness import DnsReadiness
+from dnslb.daemon.handover.permission_probe import PermissionProbe
 from dnslb.daemon.handover.provider_probe import ProviderProbe, ProviderProbes
+from dnslb.daemon.handover.refused_writes import RefusedWriteHandover
 from dnslb.daemon.handover.unanswered_calls import UnansweredCallTracker
 from dnslb.decide.events_and_actions import (
     Event,
@@ -59,12 +62,18 @@ class HandoverManager:
     side otherwise.
     """
 
-    def __init__(self, successors: SuccessorCandidates, context: HandoverContext) -> None:
+    def __init__(
+        self, successors: SuccessorCandidates, context: HandoverContext, readiness: DnsReadiness
+    ) -> None:
         self._successors = successors
         self._context = context
         self._policy = HandoverPolicy()
         self._probes = ProviderProbes(context.bundles_by_provider, lambda: successors.others + 1)
-        self.follower = HandoverFollower(self._probes, context)
+        permissions = PermissionProbe(self._probes, context)
+        self.follower = HandoverFollower(self._probes, context, permissions, readiness)
+        self._refused_writes = RefusedWriteHandover(
+            successors, context, self._policy, permissions, readiness
+        )
         self._config_handover = ActiveConfigHandover(successors, context)
         self._targets: dict[str, ProbeTarget] = {}
         """The probe target for each provider: a load balancer whose zone was read successfully."""
@@ -98,6 +107,7 @@ class HandoverManager:
                         # An election or an operator undid our handover; that is not flapping.
                         self._policy.end_backoff()
                     await self._run_as_leader()
+                    self._refused_writes.forget()
             finally:
                 # Cancel the nursery, so that a task that is still answering a probe request cannot
                 # start more probes.
@@ -106,6 +116,7 @@ class HandoverManager:
     def observe(self, event: Event) -> None:
         """Update provider reachability from the result of a call that the controller requested."""
         self._record_response(event)
+        self._refused_writes.observe(event)
         match event:
             case ZoneRead(outcome):
                 self._record_result(outcome.zone, outcome.result)
@@ -183,6 +194,8 @@ class HandoverManager:
             elif providers := self._due_providers():
                 await self._run_probe_round(providers)
             await self._config_handover.step(self._policy.outages, self._targets)
+            if self._successors.others and self._context.is_leader():
+                await self._refused_writes.step(self._choose_probe_targets)
             await trio.sleep(self._round_pause_s())
 
     def _round_pause_s(self) -> float:
@@ -231,8 +244,7 @@ class HandoverManager:
         stalls_by_provider = self._unanswered_calls.stalled_providers(start_mono)
         targets = {
             provider: replace(target, is_stalled=provider in stalls_by_provider)
-            for provider in self._context.bundles_by_provider
-            if (target := self._choose_probe_target(provider)) is not None
+            for provider, target in self._choose_probe_targets().items()
         }
         for provider in policy.outages.keys() - targets.keys():
             del policy.outages[provider]
@@ -307,6 +319,13 @@ class HandoverManager:
         self._policy.record_attempt(member, mono_s())
         if await self._context.try_hand_over(self._successors, member, error_text(errors)):
             self.follower.raise_alert(targets, errors, servers)
+
+    def _choose_probe_targets(self) -> dict[str, ProbeTarget]:
+        return {
+            provider: target
+            for provider in self._context.bundles_by_provider
+            if (target := self._choose_probe_target(provider)) is not None
+        }
 
     def _choose_probe_target(self, provider: str) -> ProbeTarget | None:
         """Return the load balancer to probe the provider with, or None if none uses the provider.

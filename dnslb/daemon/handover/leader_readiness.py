@@ -9,6 +9,7 @@ every name once at a provider whose reads do not show a missing permission.
 """
 
 from collections.abc import Callable, Iterable
+from typing import Protocol
 
 import trio
 
@@ -19,12 +20,25 @@ from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.daemon.handover.context import HandoverContext
 from dnslb.daemon.handover.provider_access import ProviderAccessTest
 from dnslb.errors import CallDeferred, ProviderError
+from dnslb.model.election.successor_probe_messages import RefusedWrite
+from dnslb.model.names import is_within, plain_name
 from dnslb.model.views.status import StatusAlert
 from dnslb.net.system.systemd_credentials import RESTART_COMMAND
 
 CHECK_INTERVAL_S = 30.0
 FAILED_ROUNDS_MIN = 2
 """The number of consecutive failed rounds of a provider's tests that raises the warning."""
+
+
+class DnsReadiness(Protocol):
+    """What this member knows about its own permission to update DNS."""
+
+    @property
+    def has_failed_test(self) -> bool:
+        """Whether the latest test of any provider has failed."""
+
+    def record_refusal(self, write: RefusedWrite, error: str) -> None:
+        """Raise the warning for a write that this member may not make, until its test passes."""
 
 
 class LeaderReadinessMonitor:
@@ -44,7 +58,7 @@ class LeaderReadinessMonitor:
         self._context = context
         self._coordinator = coordinator
         self._get_alerts = get_alerts
-        self._reload_event = trio.Event()
+        self._wake_event = trio.Event()
         self._access_tests: dict[str, ProviderAccessTest] = {}
         # The errors of each provider's latest consecutive failed rounds.
         self._errors: dict[str, list[str]] = {}
@@ -56,15 +70,31 @@ class LeaderReadinessMonitor:
         self._config = config
         for access_test in self._access_tests.values():
             access_test.restart()
-        self._reload_event.set()
+        self._wake_event.set()
+
+    @property
+    def has_failed_test(self) -> bool:
+        """See `DnsReadiness`."""
+        return bool(self._errors)
+
+    def record_refusal(self, write: RefusedWrite, error: str) -> None:
+        """See `DnsReadiness`."""
+        settings = self._context.settings()
+        provider = settings.provider_of(write.zone).name
+        zone = plain_name(write.zone)
+        zone_names = (n for n in settings.names_with_templates if is_within(plain_name(n), zone))
+        access_test = self._access_tests.setdefault(provider, ProviderAccessTest())
+        access_test.test_first(write.names or zone_names)
+        self._errors[provider] = [error] * FAILED_ROUNDS_MIN
+        self._wake_event.set()
 
     async def run(self) -> None:
         """Keep the warning up to date, until cancelled."""
         while True:
             self._update_alert(await self._find_problems())
             with trio.move_on_after(CHECK_INTERVAL_S):
-                await self._reload_event.wait()
-            self._reload_event = trio.Event()
+                await self._wake_event.wait()
+            self._wake_event = trio.Event()
             await self._test_providers()
 
     async def _find_problems(self) -> list[str]:

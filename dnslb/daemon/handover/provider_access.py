@@ -6,7 +6,7 @@ each later round repeats that test until it passes.
 """
 
 import math
-from collections.abc import Collection, Container
+from collections.abc import Collection, Container, Iterable
 from itertools import islice
 from typing import NamedTuple
 
@@ -49,6 +49,10 @@ class ProviderAccessTest:
         """Make all tests due. Those that have failed, or have yet to run, stay first."""
         self._is_reloaded = True
         self.has_passed = False
+
+    def test_first(self, names: Iterable[str]) -> None:
+        """Put these names ahead of the sweep."""
+        self._pending = dict.fromkeys(names) | self._pending
 
     @property
     def is_due(self) -> bool:

@@ -39,6 +39,15 @@ class ProbeTarget:
 
 
 @dataclass(frozen=True, slots=True)
+class RefusedWrite:
+    """A write that the provider has refused to the leader."""
+
+    zone: str
+    names: tuple[str, ...] = ()
+    """The names that it changes; empty for a claim of the ownership marker."""
+
+
+@dataclass(frozen=True, slots=True)
 class ProbeRequest:
     """The leader's request that a member test its access to all providers."""
 
@@ -48,6 +57,8 @@ class ProbeRequest:
     """The zone to probe, by provider name; the name is "" if there is only one provider."""
     handovers: int = 0
     """The number of recent hand-overs, so that the successor continues the back-off."""
+    refused_write: RefusedWrite | None = None
+    """A write for which the member should also test its permission."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,3 +72,5 @@ class ProbeReply:
     If the leader cannot reach the provider, only probes that began after the leader's first failure
     count.
     """
+    may_write: bool = False
+    """Whether the member has passed the permission test for `ProbeRequest.refused_write`."""

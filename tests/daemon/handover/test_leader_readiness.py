@@ -23,6 +23,7 @@ from dnslb.daemon.handover.provider_access import (
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
 from dnslb.daemon.publish.zone_worker import READ_TIMEOUT_S
 from dnslb.errors import CallDeferred, ProviderRefusal
+from dnslb.model.election.successor_probe_messages import RefusedWrite
 from dnslb.model.views.status import StatusAlert
 from dnslb.net.system.systemd_credentials import RESTART_NOTE
 from dnslb.providers.bind.provider import Rfc2136Provider
@@ -414,3 +415,20 @@ async def test_call_that_is_left_to_the_leader_is_no_failure(
         await trio.sleep(900)
         assert member.read_count > 3
         assert not member.warning
+
+
+@pytest.mark.parametrize("names", [(), ("www.example.org",)], ids=["marker", "name"])
+async def test_former_leader_warns_until_it_may_make_its_refused_write(
+    autojump_clock: trio.testing.MockClock, member: Member, names: tuple[str, ...]
+) -> None:
+    async with member.running():
+        await trio.sleep(2 * CHECK_INTERVAL_S)
+        member.write_error = "read-only key"
+        member.monitor.record_refusal(RefusedWrite("example.org", names), member.write_error)
+        for pause_s in (1, 10 * CHECK_INTERVAL_S):
+            await trio.sleep(pause_s)
+            assert member.warning.endswith("cannot update DNS: read-only key")
+            assert member.monitor.has_failed_test
+        member.write_error = ""
+        await trio.sleep(CHECK_INTERVAL_S)
+        assert (member.warning, member.monitor.has_failed_test) == ("", False)
