@@ -8,9 +8,10 @@ omitted, which ``tests/compat/schemas`` records and no later release may change.
 """
 
 from dataclasses import MISSING, fields, is_dataclass
-from functools import cache
 
 import msgspec
+
+from dnslb.model.caches import clearable_cache
 
 _SCALAR_TYPES = frozenset({bool, int, float, str, type(None)})
 _ALWAYS_STORED = frozenset({"kind"})
@@ -49,7 +50,7 @@ class _Encoder:
         return self._stored_fields(value) if _omitted_defaults(type(value)) else value
 
 
-@cache
+@clearable_cache(64)
 def _omitted_defaults(value_type: type) -> tuple[tuple[str, object], ...]:
     """Return each field of a dataclass with the value at which it is omitted, or `MISSING`.
 
