@@ -2,6 +2,10 @@
 
 `holds.py` decides what is held. An id is a hash of what the operator is shown, so that an approval
 does not apply to any other change. `held_ids.py` computes those that include a TTL.
+
+The id of a held withdrawal also covers its *episode*, which is the period for which the addresses
+have been held. An approval ends with the first write, with that episode, or after ten minutes
+(`guard.md` 4.6). `rejection_expiry.py` decides when a rejection lapses.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

@@ -19,6 +19,14 @@ other address that is not in DNS, a new process starts `down-after` again.
 
 Before a name's check is detected, not every failure counts; see `counted_states`.
 During a rollout, some checks of an address cannot get a majority; see `states_for_clocks`.
+
+The "down for" in the status also comes from these clocks. Stalls and the wait for the anchors pause
+`down-after` as unknown health does, but none of the three pauses the watchdog.
+
+The lease holder stores the clocks, so a restart renews no deadline. A stored clock can raise an
+alert by itself, but never causes a withdrawal. A majority of up votes deletes it only if they come
+after the failure began. Time in which no instance ran does not count, and nor does a step of the
+wall clock (`stepped_timers.py`).
 """
 
 import math

@@ -1,6 +1,13 @@
 """Classifies a name's addresses for the watchdog, by the votes as they were cast.
 
 This repeats a little of address selection on purpose, so that a bug there cannot hide a failure.
+
+An address counts as *failed* from when a majority votes it down until a majority votes it up, even
+if it has never passed its check (`guard.md` 7.1). Before that check is detected, it must fail over
+both HTTPS and HTTP, with responses that detection would not accept.
+
+An *alternative* is an address that is up, and is not drained, forced down or cordoned. If health
+becomes unknown while a withdrawal is pending, the alternatives still count as up.
 """
 
 import math

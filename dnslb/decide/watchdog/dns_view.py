@@ -1,4 +1,9 @@
-"""What DNS may contain, as far as this instance can tell during one scan."""
+"""What DNS may contain, as far as this instance can tell during one scan.
+
+If a write has not been confirmed, an address counts as published if that write may have added it,
+or left it in DNS. An address also counts as published if dnslb has neither read nor stored its
+RRset (`guard.md` 7.2).
+"""
 
 from collections.abc import Collection, Iterable, Mapping
 

@@ -1,7 +1,8 @@
 """Tells a harmless configuration rollout from unknown health that needs a page.
 
 While too few members have a check, it has no majority and cannot change DNS. The agents that do
-have it would still notice a failure, so the page can wait until they see one, or see nothing.
+have it would still notice a failure, so the page can wait. The timer for unknown health runs only
+while a published address has a down vote, or has no up vote (`guard.md` 7.6).
 
 Two kinds of published address are left out of this: one for which the auto-detected check is
 unproven, unless dnslb manages its record, and an unchecked IPv6 address beside IPv4 addresses.

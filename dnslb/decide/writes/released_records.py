@@ -1,5 +1,12 @@
 """Gives up a released name once someone else has edited it (`guard.md` 3.4).
 
+When a name or its provider is removed from the configuration, its records are *released*. They stay
+in DNS, with an alert, until the operator runs ``dnslbctl release``. The name's held withdrawals and
+its waits for manual failback are kept too, in case it returns.
+
+If it does return, dnslb reads its records before it writes them. If someone else has edited them
+meanwhile, the whole name is unmanaged.
+
 dnslb may see the edit only after the name has returned, perhaps in a new process. So the RRsets are
 marked in the stored state, from their release until the first read after the name's return.
 """

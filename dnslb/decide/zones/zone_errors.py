@@ -1,4 +1,13 @@
-"""The failed requests of one zone, and the back-off that follows from them."""
+"""The failed requests of one zone, and the back-off that follows from them.
+
+After a failed write, dnslb reads the zone again, and only the changes of that write wait for their
+next attempt (`guard.md` 3.18). The whole zone waits after a write only if the provider asks for
+that.
+
+While a failed withdrawal is dormant (`quarantine.py`), `zone-error` stops firing, but its incident
+stays open for up to ten minutes. If the loss of the lease has cancelled a write, that alert is only
+a warning.
+"""
 
 from dataclasses import dataclass, field, replace
 
