@@ -1,6 +1,7 @@
 """Keeps checking addresses that are no longer configured or discovered, but are still in DNS.
 
-Such an address waits for its replacement, but must leave DNS if it fails (`votes.md` 4.10).
+Such an address may be the only one that works, so it stays until its replacement is known to be up
+or down. It leaves at once if it is down, drained or forced down (`votes.md` 4.10).
 
 After a restart, it borrows the checks of an endpoint of the best priority, if there is one. While
 no endpoint is healthy:

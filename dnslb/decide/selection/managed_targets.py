@@ -5,6 +5,8 @@ caches. Its failure is therefore ignored while the target's standby passes:
 
 - for `TARGET_FAILOVER_S` after it began, since either name's checks may be the first to fail;
 - for one TTL after dnslb has withdrawn the target's primary.
+
+Meanwhile the failure counts as an up vote, for the watchdog too. These times include `down-after`.
 """
 
 import math

@@ -17,6 +17,8 @@ was promoted. Without a promotion, the published primaries stay, or else the fir
 primary is added while a published server has never had a result. A failed primary that a later
 promotion replaces is superseded too.
 
+Nodes of a Redis Cluster, and servers that refuse ``INFO``, take no part.
+
 Only ``when-all-down = "all"`` publishes a superseded address. These addresses are stored with the
 record, so a restart forgets them while ``when-all-down = "none"`` has deleted that.
 """

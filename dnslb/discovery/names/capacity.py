@@ -4,6 +4,8 @@ Encoding everything for each declaration would be too slow, so sizes are estimat
 tests compare the estimates with the real encodings. The limit on endpoints also bounds the reports
 to dnslb's receiver, and the messages between Raft members.
 
+A limit refuses growth, but never evicts a name or refuses the replacement of an address.
+
 The last part of each limit is kept for namespaces that use little of it.
 """
 
