@@ -8,6 +8,14 @@
 
 If the address gets no such pause, because its other websites work, `PATIENCE_S` takes its place.
 The status of a confirmed limiter is then treated like a 429.
+
+For a 429, the other server must have rejected nothing for `PATIENCE_S`. A website that was already
+down needs no other server. A 503 after a redirect is a failed check, and the check that confirms it
+makes the pause. Detection and ``dnslb plan`` wait as long as the table says for a website whose
+normal response is 403.
+
+These rules need a request budget. Without one, a 429 or 503 is discarded only if an extra check
+gets it within 0.25 s of a pass, or within 1 s if the interval is over 10 s.
 """
 
 import math

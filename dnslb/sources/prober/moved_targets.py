@@ -3,6 +3,9 @@
 A check follows a redirect to ``www`` on the same server, and never queries DNS. If that fails and
 no server of the name returns the page, the agent looks ``www`` up. If it resolves elsewhere, the
 failures get the cause ``moved``, on which `dnslb.decide.moved_redirect` acts.
+
+The target has moved if it shares no address with the name's configured addresses, nor with those to
+which the name itself resolves. A lookup that fails, or returns no address, proves nothing.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Mapping

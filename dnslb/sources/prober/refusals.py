@@ -5,6 +5,9 @@ request that the operator has not configured, and that is not known to work: a c
 parameter, a redirect that a check need not follow, a diagnosis, or a guess of ``dnslb init``. An
 address gets no trial for `REFUSAL_GAP_S` after it has refused one, for whichever name. Regular
 checks and detection are not limited.
+
+The limit outlasts a restart of the agent. It also covers the trial of the published name
+(`host_trials.py`).
 """
 
 import math

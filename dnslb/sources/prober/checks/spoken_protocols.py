@@ -4,6 +4,8 @@ A service check cannot tell a hung server from one that expects another protocol
 cannot tell a lost record from one that never existed. Both fail only if this server, or another
 server of one of its names, has replied before. The SMTP check also stores here which servers have
 accepted its sender.
+
+If a server is checked on several ports with one protocol, each port counts separately.
 """
 
 import logging

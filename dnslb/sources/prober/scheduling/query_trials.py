@@ -6,6 +6,10 @@ A jail counts by machine, and a machine may have many addresses, usually in one 
 `REFUSING_GROUPS_MAX` *groups* of a network may therefore have a recent refusal, or a first trial in
 flight. A group is the addresses with the same first name. As its alternatives, they are different
 machines, so a website that is refused on all of its servers counts once.
+
+While a network is at that limit, the parameter is not tried on its other addresses either. If the
+address that reached the limit had admitted the parameter before, all websites in the network lose
+it, except those that are down.
 """
 
 from collections.abc import Iterable, Sequence

@@ -2,6 +2,16 @@
 
 Many servers send no TLS alert when they reject a client certificate, so that looks the same as a
 TLS proxy without a backend. A fault of our own certificate must not withdraw a server.
+
+With TLS 1.2, servers other than nginx report a missing client certificate only as a failed
+handshake. The agent votes as follows:
+
+- A TLS alert, or nginx's error page, that rejects the certificate gives no vote.
+- A hang-up after the server's own certificate gives no vote if ours has expired, is not valid yet,
+  or has not been accepted by any server since it was loaded. Otherwise it is a failure.
+- An unexpected 400, 401, 403, 495 or 496 gives no vote if ours has expired or is not valid yet.
+  Otherwise it is a failure.
+- A refused connection, an earlier hang-up or a timeout is always a failure.
 """
 
 from dataclasses import dataclass

@@ -7,6 +7,8 @@ doubles. A response that is still arriving at the limit passes.
 A cut fails the check only if its URL has had a complete response, on any server. Otherwise a
 hand-written health endpoint with a wrong ``Content-Length`` would take all servers out of DNS.
 Every check of a failed endpoint reads to the end. That mark is stored, so a restart keeps it down.
+
+The limit of a read is 2 s, half of ``interval`` or ``timeout``, or 8 MiB.
 """
 
 import math
