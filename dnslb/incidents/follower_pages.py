@@ -10,6 +10,9 @@ again. The page stays stored until the leader has delivered the resolution too, 
 A late page is held back and becomes a warning, as on the leader (`late_pages.py`). The follower's
 wait then begins when that warning is due. A follower whose copy fails only logs that. It may never
 send another message, and `notify-failed` would need one in order to end.
+
+Followers do not copy warnings, reminders, messages about failovers, or the leader's alerts about
+itself.
 """
 
 from collections.abc import Container, Iterable, Iterator

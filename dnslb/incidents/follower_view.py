@@ -2,6 +2,14 @@
 
 The follower's incidents and alert metrics do not use this view. They keep its own severities and
 `unstable` warnings, and omit the leader's `notify-failed`, which only the leader sends.
+
+The leader leaves out the consequences of a relayed alert that is at least as severe as they are.
+The follower shows each relayed alert at the leader's severity, together with its own alerts. There
+are two exceptions:
+
+- If the leader has an outage of the same names, that replaces the follower's own.
+- The follower omits its own `unstable` warning if the leader does not have it. It does show the
+  warning while there is no leader.
 """
 
 from collections.abc import Container, Iterator, Mapping, Sequence

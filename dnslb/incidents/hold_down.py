@@ -1,4 +1,8 @@
-"""Decides when a problem has lasted long enough to open an incident. No I/O."""
+"""Decides when a problem has lasted long enough to open an incident. No I/O.
+
+On a clean stop, an instance saves in its own files how long up to `STORED_MAX` critical alerts have
+been firing.
+"""
 
 from collections import deque
 from collections.abc import Callable, Mapping

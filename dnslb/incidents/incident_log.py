@@ -17,6 +17,22 @@
 Different alerts can report the same root cause, such as a server that takes down one name after
 another. An incident therefore keeps *evidence* of its causes: the failed addresses, or a digest
 of the provider's error.
+
+These alerts also stay in one incident:
+
+- The same servers fail in a name that had failed over cleanly from the first ones. A bad deploy
+  opens another incident only if it takes down further names through a server that the first
+  incident's names do not have.
+- The failover of several names is blocked by a server that has never passed its checks, as at a
+  first start. The names without any healthy address share a separate incident.
+- IPv6 recovers first after a total outage, and the name raises `family-down`.
+- One lagging name server returns the same failed address for several names, even in different
+  zones.
+- A name has a held withdrawal or a blocked failover, and another of its addresses fails.
+- One of a name's outages has paged, and the name becomes `unstable`. That causes no message.
+
+Once an outage has ended, a blocked failover opens its own incident. Alerts that the status only
+counts (``more``) still join the incidents of their own causes.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -3,6 +3,13 @@
 This happens when dnslb's own network fails: it sees every server as down, and can send the page
 only once nothing is left to do. Only the message changes. The incident stays critical, because
 another receiver may have the page, and then needs its resolution.
+
+The page is held back until the incident resolves. It is sent as a page after all if one of its
+alerts returns meanwhile, or if the incident has not resolved five minutes after its end, for
+example because dnslb keeps restarting.
+
+If the receiver has nothing else to be sent while its page is held back, the minute before a
+`notify-failed` warning begins again when the retries resume.
 """
 
 from dataclasses import replace

@@ -6,6 +6,9 @@ withdrawal in that name waits equally long, or it would page for the same outage
 
 The wait ends at a fixed time, which an instance keeps in its own store. Followers track it too, so
 neither a restart nor a leader change renews it.
+
+An outage of unknown length that is already in progress at startup gets the wait only if the
+instance's files have outlasted an earlier process, and are writable.
 """
 
 from collections.abc import Callable, Mapping

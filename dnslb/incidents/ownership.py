@@ -2,6 +2,14 @@
 
 An incident normally gets an id that only its sender knows. If several instances may send the same
 incident, each derives a *shared id* from its kind, so that a pager shows it once.
+
+A follower cannot tell why a failed address is still in DNS. If it opens an incident because no
+leader lasts, that stays open until the address recovers or is known to be withdrawn, or until a
+leader takes the incident over.
+
+A follower may already have sent the shared id when a new leader raises the same alert. If the
+incident opens within 47 s of the election, the leader therefore uses the shared id too, even if the
+name already has a warning with another id.
 """
 
 from collections.abc import Callable

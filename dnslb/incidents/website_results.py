@@ -6,6 +6,9 @@ assumed to pass once per interval for as long as it is up.
 
 As evidence that most websites fail, an address is then assumed to get at least one check per
 second, and each that has found no failure counts as a pass.
+
+With Go agents alone, a name can therefore join a page although it has passed since, provided that
+it fails again within its check interval plus 20 s.
 """
 
 import math

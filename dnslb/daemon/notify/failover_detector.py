@@ -9,6 +9,10 @@ Most of them are DNS changes, which `FailoverDetector.observe` finds. Two change
 An address that is new, or was drained, is *starting* until it is healthy or in DNS. Failed checks
 are normal meanwhile, so its arrival in DNS is no recovery. Followers track all of this too, so that
 a new leader continues it, but only the leader reports. The ends of drains also outlast a restart.
+
+If a member takes over within a minute after the message about an ended drain was due, it sends that
+message, possibly for the second time. Nothing else is stored, so after a restart an earlier failure
+gets a recovery message only if the recovery changes DNS.
 """
 
 from collections.abc import Iterator, Mapping
