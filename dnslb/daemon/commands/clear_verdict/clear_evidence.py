@@ -2,6 +2,13 @@
 
 A server may host thousands of names, so a sample of them stands for the rest. The rest are checked
 once the drain has ended (`dnslb.daemon.commands.unchecked`).
+
+A plain ``clear`` has 6 s for its samples, and ``clear --wait`` has 80% of ``--timeout``. With
+auto-detected checks, that allows five names in a sample, or `SAMPLE_SIZE` with ``--wait``. A
+``--timeout`` below 30 s allows fewer, such as seven for 10 s.
+
+A leader that is not an agent waits for the agents to report a hung server, but for at most 40% of
+``--timeout``.
 """
 
 from collections import Counter

@@ -1,4 +1,9 @@
-"""Keeps ``clear --wait`` from passing a release that breaks only the site of a CNAME."""
+"""Keeps ``clear --wait`` from passing a release that breaks only the site of a CNAME.
+
+If the server is still down, the command keeps the drain and repeats the check until a second before
+``--timeout``. It does not wait in a name with ``enough`` or ``role``, where the server may be a
+replica.
+"""
 
 from collections.abc import Collection, Iterator
 

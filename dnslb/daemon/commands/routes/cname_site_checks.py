@@ -3,6 +3,9 @@
 The agents' votes cannot do that: they check only the addresses that a target publishes, and any
 one of them passes the check. These results come from the leader alone, so only a difference
 between servers fails a command.
+
+The checks follow any chain of CNAMEs, and have `_ROUND_S` in total. ``clear --wait`` extends that
+to 1.5 times the longest check timeout, or to a quarter of its remaining time, whichever is longest.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Mapping, Sequence

@@ -1,6 +1,9 @@
 """Looks up where the targets of dnslb's CNAME records lead, for drains. It works only on request.
 
 A target that dnslb manages needs no lookup, because a drain follows that name's own records.
+
+Other targets are looked up when a wait starts and when it ends. If that fails, their last known
+addresses count.
 """
 
 import math

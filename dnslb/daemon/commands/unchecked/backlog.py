@@ -1,4 +1,12 @@
-"""The unchecked names of one address: when each counts as checked, and which to request. No I/O."""
+"""The unchecked names of one address: when each counts as checked, and which to request. No I/O.
+
+A name is no longer awaited in these cases:
+
+- No agent can report that its check has passed, as with Go agents or etcd, and the time in which
+  they would have voted it down is over (`vote_delays.py`).
+- Its check neither passes nor fails, and no other name on the address has passed for `PATIENCE_S`
+  plus the time for a hang.
+"""
 
 import math
 from collections.abc import Iterator

@@ -2,6 +2,8 @@
 
 The controller can then refuse the drain if a website works only on that server, before its clients
 have been moved to a broken one.
+
+The delay takes at most half of the time by which ``--timeout`` exceeds the TTL.
 """
 
 import trio

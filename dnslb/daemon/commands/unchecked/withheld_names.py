@@ -1,4 +1,9 @@
-"""Tells the controller in which names a cleared address has to stay out of DNS for now."""
+"""Tells the controller in which names a cleared address has to stay out of DNS for now.
+
+The server returns to the names that have passed in one DNS update every 15 s. A name does not wait
+for its check if it needs the address: if a published one fails or is drained, for
+``min-published``, or for a missing A or AAAA record.
+"""
 
 import math
 from collections.abc import Callable, Collection, Iterator
