@@ -4,6 +4,17 @@ The search sends the check's own request. If a file or the proxy answers ``/``, 
 while the application is down, so with the operator's consent the search guesses health paths.
 A guess is a trial: a server gets no more of them once it has refused one, so the likeliest come
 first. A path is chosen only after trying it on every server. The caller does the I/O.
+
+A 400, 401, 403, 404, 405 or 421 is a refusal. So is a refused request for an unrelated host name,
+with which ``init`` recognizes a default page.
+
+At most four names of an address are probed at a time, each for at most `SEARCH_TIMEOUT_S`. The
+search guesses at most `GUESSES_MAX` paths for a name, first below the prefixes that the web server
+forwards or that the page's scripts use. It avoids words such as ``logout`` or ``delete``.
+
+It does not look for a way past a cache. ``init`` writes no ``path`` for ``/``, so that the check
+keeps its changing query, and it warns if a cache may store another path or a URL. If a rate limit
+returns 503, it writes ``rise = 1`` and ``hold = false``, so that no check directly follows another.
 """
 
 from collections.abc import Sequence
