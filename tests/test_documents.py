@@ -91,6 +91,20 @@ def test_the_readme_the_index_or_the_architecture_links_to_every_page() -> None:
     ] == []
 
 
+def test_no_user_page_links_to_the_internals() -> None:
+    internals = ROOT / "docs/internals"
+    # The index lists every page, and the performance figures link to how they were measured.
+    exempt_pages = {"docs/README.md", "docs/CONTRIBUTING.md", "docs/reference/performance.md"}
+    links = [
+        f"{relative_path(page)}: {link}"
+        for page in DOCUMENTS
+        if not page.is_relative_to(internals) and relative_path(page) not in exempt_pages
+        for link in LINK_PATTERN.findall(page.read_text())
+        if (page.parent / link).resolve().is_relative_to(internals)
+    ]
+    assert links == []
+
+
 def test_http_urls_in_examples_send_a_host_name() -> None:
     """Without one, a web server answers the check with its default website."""
     examples = [(ROOT / "dnslb/config/sample.toml").read_text()]
