@@ -3,6 +3,9 @@
 Nothing changes until the operator has confirmed by name that each other member is lost. The state
 directory stays locked throughout, so the recovery uses exactly the state that was shown, is atomic,
 and cannot run twice (`leadership.md` 5.4).
+
+`election/raft/storage/recovery.py` builds the new cluster. If the provider has no fencing, nothing
+stops the old one, so the operator must make sure that the other members are stopped.
 """
 
 import secrets

@@ -5,6 +5,11 @@ the changes that only its own configuration would cause, until an operator appro
 voters have the same configuration. Failover continues meanwhile (`leadership.md` 3.5). A change
 with an uncertain cause is attributed to the configuration, and is held.
 
+Raft members compare a digest of their load balancers, agents and guard settings, and raise an alert
+if they differ. A leader whose file lacks an active name cannot fail that name over, and raises a
+critical alert. Replicas that share a Lease do not know each other's files, so the holder's file
+applies (`active_names.py`).
+
 The digests include the checks' ids, which can change with an upgrade. Migrated digests are
 therefore compared only by their addresses and priorities, until this release's own replace them.
 They are computed from the checks as the journal records them, so that a replay gets the same.

@@ -5,6 +5,13 @@ With several providers, each provider's copy of a shared zone is a separate zone
 failure only once. A provider that is added later inherits the drains and force-downs. If a
 provider's first read finds this process's own marker, it leaves the zone to the provider that wrote
 that marker.
+
+A zone's *location* is where dnslb wrote its records: the provider, server, directory, account, key
+name and owner id. A different location may still be the same zone, because members can reach it in
+different ways. `RelocatedOwnershipResolver` has the rules (`leadership.md` 3.8).
+
+The marker's list of names does not prove ownership of the names that are configured or declared.
+Without stored state, those are still unmanaged (`leadership.md` 3.9).
 """
 
 from collections.abc import Iterable, Set as AbstractSet

@@ -1,4 +1,8 @@
-"""What is known about one zone's ownership marker (`leadership.md` 2.2)."""
+"""What is known about one zone's ownership marker (`leadership.md` 2.2).
+
+dnslb claims the marker when its lease starts, when a zone's pause ends, and whenever a read or
+write shows that the marker has changed. An error proves nothing about the marker.
+"""
 
 from dataclasses import dataclass
 

@@ -3,6 +3,9 @@
 Every update has the old RRsets and the ownership marker with our exact token as prerequisites, so
 it either changes the zone as it was read or changes nothing. Updates are sent only on connections
 known to be alive. If the result cannot be determined, `OutcomeUnknown` is raised.
+
+Once a new leader has claimed the marker, no older write can therefore succeed, and the leader's
+next read sees all that did (`leadership.md` 2.1).
 """
 
 import ipaddress

@@ -6,6 +6,13 @@ an error; it is never treated as a missing marker (`leadership.md` 2.1 to 2.4).
 
 A claim uses compare-and-set where the provider has it. Otherwise it reads the marker, writes it,
 and reads it again. Without conditional writes, the routine reads of a zone also check its marker.
+
+A marker with our owner id that we may not replace means that another writer is newer, or uses a
+copy of this state directory. The instance is then fenced out of all zones (`leadership.md` 2.2). If
+the installation has only lost its own token, ``dnslb fence reset ZONE`` lets it write again.
+
+A marker with another owner id blocks only its own zone, and raises an alert, until ``dnslb adopt
+ZONE`` takes the zone over (`leadership.md` 2.3).
 """
 
 import re

@@ -3,6 +3,10 @@
 A server that rejects one record keeps serving the old zone, and loses the whole zone at its next
 restart. So a change that might be rejected is watched until a server has loaded it, and rolled back
 if none does.
+
+The rollback covers the RRsets that dnslb added or removed, and its changes of TTLs. It passes the
+write gate like any other write. A change of the addresses within an RRset is never rolled back
+(`leadership.md` 2.6).
 """
 
 import random

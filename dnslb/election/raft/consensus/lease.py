@@ -2,6 +2,13 @@
 
 All times are passed in as seconds on this member's own boot clock. Only durations are sent to other
 members (`leadership.md` 1.1 to 1.6). `LeaseState` has the theory of operation.
+
+The boot clock is ``CLOCK_BOOTTIME``. If a hypervisor pauses the machine together with its clocks, a
+lease cannot tell, and only the ownership marker protects the zone.
+
+Each heartbeat round states the length of the lease that it requests, and an acknowledgement counts
+only for the term and round that it names. A member makes its promise when it acknowledges log
+entries too, and a later promise never shortens an earlier one.
 """
 
 import math

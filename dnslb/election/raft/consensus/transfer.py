@@ -1,4 +1,10 @@
-"""Transfers the leadership to another voter (`leadership.md` 1.5)."""
+"""Transfers the leadership to another voter (`leadership.md` 1.5).
+
+Once no write is in flight, the leader gives up its lease for the rest of the term, even if the
+transfer then fails. It sends `TimeoutNow` to its successor, which has to wait only as long as the
+sender itself still had to. That shorter wait applies only to the election for the next term, which
+`TimeoutNow` starts. If no successor takes over in time, the sender steps down.
+"""
 
 from dnslb.election.raft.consensus.context import MemberContext
 from dnslb.election.raft.consensus.messages import TimeoutNow
