@@ -2,6 +2,9 @@
 
 Only the lease holder makes stamps, so the clocks of clients and followers are never compared. They
 contribute the command's age, which is a duration.
+
+A command that arrives without a stamp counts as issued when a member reads it. A command whose
+client has disconnected is dropped (`control/command_intake.py`).
 """
 
 import re

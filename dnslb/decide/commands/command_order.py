@@ -9,6 +9,10 @@ that found nothing to change. An arriving command is compared with that list:
 - If a later command asked for the same, that one's reason and expiry stay.
 - If a leader change leaves the order open, it is refused if it could put an address back into DNS.
 - A drain or clear is independent of the drains and force-downs that it keeps (``--keep-others``).
+
+The list has the last 256 commands. A command that is older than all of them is refused, unless it
+would change nothing. Stamps from different leases cannot be compared, which is why a leader change
+can leave the order open.
 """
 
 from collections.abc import Iterator

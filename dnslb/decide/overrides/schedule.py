@@ -1,4 +1,4 @@
-"""The life of a scheduled drain, which is a `Window` until it starts (`drains.md`).
+"""The life of a scheduled drain, which is a `Window` until it starts (`drains.md` 8.11).
 
     state    when                                  what the leader does
     future   before the window                     nothing
@@ -8,6 +8,9 @@
 
 The leader acts only while it trusts its clock, which it does a minute after a start or a clock
 step. A drain that starts late still ends on time.
+
+One commit replaces the row of `State.windows` with a stamped drain, so no restart or leader change
+can lose or repeat it. Every member derives the alerts from the stored state and its own clock.
 """
 
 from dnslb.model.current_time import Now

@@ -4,6 +4,9 @@ The votes on an infrequent website check may predate the server's maintenance. T
 controller which of them do (`dnslb.daemon.commands.unchecked`), and the name then keeps its current
 records. That must cost clients nothing, so the wait applies only while those records need no other
 change. If one of their addresses fails or is drained, the unchecked address is published at once.
+
+Only a website whose check interval is above 60 s waits. Each member passes its unchecked names to
+its controller as an event, so a store that fails cannot keep a server out of DNS.
 """
 
 from collections.abc import Collection
