@@ -1,4 +1,9 @@
-"""Blocks writes at startup, and withdrawals after a stall, until every endpoint is checked."""
+"""Blocks writes at startup, and withdrawals after a stall, until every endpoint is checked.
+
+A *round* is one result for every check, and a quorum of agents must report one (`checks.md` 3.2). A
+stored report counts if it is still fresh. If the wait takes more than 30 s, dnslb raises a critical
+alert. Only a stall of at least 2 s makes withdrawals wait for a new round.
+"""
 
 from enum import Enum, auto
 

@@ -3,7 +3,7 @@
 Agents limit the rate of a server's first website checks, which can therefore take minutes. The
 health of an address is unknown meanwhile, with two differences: that raises no alert while the
 checks are on schedule, and the address may replace a failed one. The wait excuses nothing if
-clients get only addresses that are presumed down.
+clients get only addresses that are presumed down, and such a name pages after a minute.
 
 A slow server takes longer, because an agent requests only a few of its pages at once. Its checks
 count as on schedule while it keeps responding, for up to one interval: a regular check is then due.

@@ -8,6 +8,9 @@ Meanwhile, the checks of the server's other websites and of its ports stand in f
 - An address is *down* if it fails for clients over every protocol, and another of its family is
   presumed to work. A check follows its port if that is down. An http check without a result also
   follows the https check while the agents presume the server's websites down.
+
+An address that has left DNS with its server also returns with it, unless `up-after` or manual
+failback is set.
 """
 
 from collections.abc import Collection, Mapping, Sequence
