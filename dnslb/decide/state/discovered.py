@@ -1,8 +1,8 @@
 """Stores the endpoints and names that discovery sources return.
 
-They are no change of the configuration (`leadership.md` 3.5), and take effect once the lease holder
-has stored them (`votes.md` 3.11). After a failed or empty lookup, the last good result stays in
-use. A name without any endpoint is left unchanged.
+They do not count as a change of the configuration (`leadership.md` 3.5), and take effect once the
+lease holder has stored them (`votes.md` 3.11). After a failed or empty lookup, the last good result
+stays in use. A name without any endpoint is left unchanged.
 
 An address that leaves its source is treated as a removed address. While a source has never had a
 result, the published addresses that it may be replacing stay, even across a restart
