@@ -18,6 +18,7 @@ from dnslb.config.config import (
 from dnslb.config.syntax.flag_types import PATH, Flag
 from dnslb.discovery.kubernetes.source_url import K8S, K8S_FEATURE_NAME
 from dnslb.errors import ConfigError, DnslbError, Problem
+lazy from dnslb.cli.check.upgrade_space import check_upgrade_space
 lazy from dnslb.cli.framework.async_runner import run_async
 lazy from dnslb.daemon.factory import make_provider_bundle
 lazy from dnslb.daemon.listeners.raft_tls import RaftTls
@@ -58,6 +59,8 @@ def _flag_for_error_file(error: DnslbError, config: Config) -> str | None:
 def _check_state_directory(config: Config) -> None:
     if config.election != "k8s":
         check_usable(config.state_dir)
+        if not config.dry_run:
+            check_upgrade_space(config)
 
 
 def _check_control_group(config: Config) -> None:

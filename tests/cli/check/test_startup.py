@@ -1,13 +1,18 @@
 """``dnslb check`` rejects what would make the daemon fail at startup, and leaves nothing behind."""
 
+import os
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from dnslb.cli.check.main import run
+from dnslb.election.raft.storage.sqlite_store import SqliteStore
+from dnslb.election.singleton import StateFile
+from dnslb.election.state_codec import SavedState, to_bytes
 from dnslb.net.kubernetes import session
 from tests.config.loading import MINIMAL_ARGV
+from tests.election.stored.record import extract, release_dir
 from tests.net.certificates import CertificateAuthority
 
 type Capture = pytest.CaptureFixture[str]
@@ -47,6 +52,56 @@ def test_uncreatable_state_directory_is_an_error(
         f"error: --state-dir: The state directory {tmp_path / subpath} cannot be"
     )
     assert get_errors("-state-dir", str(tmp_path / "a/b/c")) == []
+
+
+def fill_disk(monkeypatch: pytest.MonkeyPatch, *, blocks_for_root: int = 0) -> None:
+    full_disk = os.statvfs_result((4096, 4096, 100_000, blocks_for_root, 0, 100, 50, 50, 0, 255))
+    monkeypatch.setattr(os, "statvfs", lambda path: full_disk)
+
+
+@pytest.mark.parametrize("release", ["0.2.0", "0.13.0"])
+def test_no_space_for_the_rollback_copy_is_an_error(
+    get_errors: GetErrors, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, release: str
+) -> None:
+    extract(release_dir(release), "state.json", tmp_path)
+    assert get_errors("-state-dir", str(tmp_path)) == []
+    fill_disk(monkeypatch)
+    (error,) = get_errors("-state-dir", str(tmp_path))
+    assert error.startswith(f"error: --state-dir: The state directory {tmp_path} has 0.0 MB free")
+    assert "rollback" in error
+    assert get_errors("-state-dir", str(tmp_path), "-dry-run") == []
+
+
+def test_space_that_only_root_may_use_does_not_count(
+    get_errors: GetErrors, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    extract(release_dir("0.13.0"), "state.json", tmp_path)
+    fill_disk(monkeypatch, blocks_for_root=5000)
+    (error,) = get_errors("-state-dir", str(tmp_path))
+    assert "has 0.0 MB free" in error
+
+
+def test_converted_state_file_needs_no_free_space(
+    get_errors: GetErrors, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    StateFile(tmp_path / "state.json").write_state(to_bytes(SavedState()))
+    fill_disk(monkeypatch)
+    assert get_errors("-state-dir", str(tmp_path)) == []
+
+
+def test_raft_member_on_a_full_disk_is_an_error(
+    get_errors: GetErrors, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "one").mkdir()
+    SqliteStore(tmp_path / "one").close()
+    argv = (
+        *("-election=raft", "-instance-id=one", "-owner-id=ours"),
+        *("-raft-address=127.0.0.1:3648", f"-raft-dir={tmp_path}"),
+    )
+    assert get_errors(*argv) == []
+    fill_disk(monkeypatch)
+    (error,) = get_errors(*argv)
+    assert f"The state directory {tmp_path / 'one'} has 0.0 MB free" in error
 
 
 @pytest.mark.parametrize(
