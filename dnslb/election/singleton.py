@@ -27,6 +27,7 @@ from typing import NamedTuple
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.election.failover_space import SPARE_FACTOR, require_free_space
 from dnslb.election.state_codec import (
     ROLLBACK_NAME,
@@ -53,7 +54,7 @@ from dnslb.model.election.lease import (
 from dnslb.model.state.stored_state import State, StateChange
 from dnslb.net.clock import Clock
 from dnslb.net.system.file_io_timeouts import sync_directory
-from dnslb.ports import PublishLease, PublishState
+from dnslb.ports import Alerts, PublishLease, PublishState
 
 VALUE_BYTES_MAX = 64 * 1024 * 1024
 _BLOCK_BYTES = 4096
@@ -384,6 +385,8 @@ MIRROR_AFTER_S = 0.1
 
 The delay keeps a change that follows immediately from having to wait for the copy.
 """
+_START_RETRY_S = 1.0
+_START_SUBJECT = "startup"
 
 
 @dataclass(frozen=True, slots=True)
@@ -526,22 +529,26 @@ class StateFileStore:
 
 
 class SingletonElector:
-    """Implements `dnslb.ports.Elector` for a single instance, which always holds the lease.
+    """Implements `dnslb.ports.Elector` for a single instance, which needs no election.
 
     ``owner_id`` defaults to the instance id.
     """
 
-    def __init__(self, store: StateFileStore, *, instance_id: str, owner_id: str = "") -> None:
+    def __init__(
+        self, store: StateFileStore, alerts: Alerts, *, instance_id: str, owner_id: str = ""
+    ) -> None:
         self._store = store
+        self._alerts = alerts
         self._instance_id = instance_id
         self._owner_id = owner_id or instance_id
         self._publish_lease: PublishLease | None = None
         self._has_resigned = False
         self.lease: Lease | None = None
+        self.has_recorded_start = False
 
     async def run(self, publish_lease: PublishLease) -> None:
-        """Publish the lease. Raises `StoreError` if the state is corrupt or cannot be written."""
-        run_start = await self._store.begin_run(secrets.token_hex(6))
+        """Store the start, and publish the lease. Raises `StoreError` if the state is corrupt."""
+        run_start = await self._record_start()
         if self._has_resigned:
             publish_lease(None)
         else:
@@ -552,6 +559,26 @@ class SingletonElector:
             publish_lease(self.lease)
             self._publish_lease = publish_lease
         await trio.sleep_forever()
+
+    async def _record_start(self) -> StartupState:
+        """Store the start, with an alert for as long as that fails.
+
+        Exiting would page nobody. The first write after an upgrade needs space for the rollback
+        copy, so it can fail on a disk on which the previous release worked.
+        """
+        await self._store.read()  # No retry repairs a corrupt state.
+        while True:
+            try:
+                run_start = await self._store.begin_run(secrets.token_hex(6))
+            except StoreError as error:
+                message = f"dnslb cannot store its start, so it does not update DNS. {error}"
+                advice = "free disk space, or repair the disk; dnslb retries every second"
+                self._alerts.put("critical", Kind.STATE_DIRECTORY, _START_SUBJECT, message, advice)
+                await trio.sleep(_START_RETRY_S)
+            else:
+                self.has_recorded_start = True
+                self._alerts.clear(Kind.STATE_DIRECTORY, _START_SUBJECT)
+                return run_start
 
     async def resign(self, reason: str) -> None:
         """Give up the lease until the next restart; there is no other instance to take over."""

@@ -8,8 +8,10 @@ import trio
 from dnslb.config.load import load_config
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.notify.notifier_store import NotifierStore
+from dnslb.election.singleton import SlotFile
 from dnslb.incidents.hold_down import SAMPLE_S
 from dnslb.net.clock import Clock
+from tests.election.stored.record import extract, release_dir
 from tests.patience import WAIT_TIMEOUT_S
 from tests.system.ports import free_port
 
@@ -37,3 +39,24 @@ async def test_clean_stop_stores_the_hold_down_of_a_critical_alert(tmp_path: Pat
         instance.stop()
     state = await NotifierStore(tmp_path / "state/notified.json").read()
     assert ALERT_KEY in state.hold_downs
+
+
+async def test_instance_that_could_not_store_its_start_stops_without_writing(
+    tmp_path: Path,
+) -> None:
+    state_path = extract(release_dir("0.13.0"), "state.json", tmp_path)
+    old_value = SlotFile(state_path).read()
+    (tmp_path / "state.json.before-format-4").mkdir()
+    path = tmp_path / "dnslb.toml"
+    path.write_text(
+        'election = "singleton"\ninstance-identifier = "a"\nport = 0\n'
+        f'provider = "file"\nfile-dir = "{tmp_path}"\nstate-dir = "{tmp_path}"\n'
+        f'control-socket = "{tmp_path}/s"\n'
+        '[lb]\n"www.example.org" = ["none://192.0.2.1:80"]\n'
+    )
+    instance = Instance(load_config(["--config", str(path)], {}, is_startup=True))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(instance.run)
+        await instance.ready.wait()
+        instance.stop()
+    assert SlotFile(state_path).read() == old_value

@@ -10,9 +10,12 @@ import trio
 from dnslb.election.raft.storage.sqlite_store import SqliteStore
 from dnslb.election.singleton import NONCES_MAX, SingletonElector, SlotFile, StateFileStore
 from dnslb.election.state_directory import StateDirectory
-from dnslb.errors import LocalError
+from dnslb.errors import LocalError, StoreError
 from dnslb.model.election.lease import Lease, is_earlier_run
+from tests.election.stored.record import extract, release_dir
 from tests.fake_clock import FakeClock
+from tests.journal.file_waits import wait_for
+from tests.providers.alert_recorder import AlertRecorder
 
 
 class PublishedLeases(list[Lease | None]):
@@ -45,7 +48,7 @@ async def test_a_start_as_root_leaves_no_file_that_the_service_cannot_open(tmp_p
 
 async def test_the_lease_is_held_from_the_start_until_resigned(tmp_path: Path) -> None:
     store = StateFileStore(tmp_path / "state.json", FakeClock())
-    elector = SingletonElector(store, instance_id="i1", owner_id="ours")
+    elector = SingletonElector(store, AlertRecorder(), instance_id="i1", owner_id="ours")
     leases = PublishedLeases()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(elector.run, leases.publish)
@@ -59,13 +62,47 @@ async def test_the_lease_is_held_from_the_start_until_resigned(tmp_path: Path) -
     assert leases[1:] == [None]
 
 
+@pytest.mark.parametrize("blocked_name", ["state.json.before-format-4", "state.json.new"])
+async def test_start_that_cannot_be_stored_pages_and_is_retried(
+    tmp_path: Path, blocked_name: str
+) -> None:
+    path = extract(release_dir("0.2.0"), "state.json", tmp_path)
+    old_value = SlotFile(path).read()
+    (tmp_path / blocked_name).mkdir()
+    store = StateFileStore(path, FakeClock())
+    alerts, leases = AlertRecorder(), PublishedLeases()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(SingletonElector(store, alerts, instance_id="i1").run, leases.publish)
+        await wait_for(lambda: alerts.alerts_by_key)
+        severity, text = alerts.alerts_by_key["state-directory", "startup"]
+        assert severity == "critical"
+        assert "cannot be written: Is a directory" in text
+        assert leases == []
+        assert SlotFile(path).read() == old_value
+
+        (tmp_path / blocked_name).rmdir()
+        await leases.first.wait()
+        nursery.cancel_scope.cancel()
+    assert leases[0] is not None
+    assert alerts.alerts_by_key == {}
+    assert SlotFile(tmp_path / "state.json.before-format-4").read() == old_value
+    assert (await StateFileStore(path, FakeClock()).read()).overrides
+
+
+async def test_corrupt_state_is_not_retried(tmp_path: Path) -> None:
+    (tmp_path / "state.json").write_text("{")
+    store = StateFileStore(tmp_path / "state.json", FakeClock())
+    with pytest.raises(StoreError, match="The state file"):
+        await SingletonElector(store, AlertRecorder(), instance_id="i1").run(lambda lease: None)
+
+
 async def test_each_process_has_a_nonce_of_its_own(tmp_path: Path) -> None:
     nonces = set()
     for _ in range(3):
         store = StateFileStore(tmp_path / "state.json", FakeClock())
         leases = PublishedLeases()
         async with trio.open_nursery() as nursery:
-            elector = SingletonElector(store, instance_id="i1")
+            elector = SingletonElector(store, AlertRecorder(), instance_id="i1")
             nursery.start_soon(elector.run, leases.publish)
             await leases.first.wait()
             nursery.cancel_scope.cancel()
@@ -79,7 +116,8 @@ async def test_copied_state_knows_only_the_runs_from_before_the_copy(tmp_path: P
     async def acquire_lease(path: Path) -> Lease:
         leases = PublishedLeases()
         async with trio.open_nursery() as nursery:
-            elector = SingletonElector(StateFileStore(path, FakeClock()), instance_id="i1")
+            store = StateFileStore(path, FakeClock())
+            elector = SingletonElector(store, AlertRecorder(), instance_id="i1")
             nursery.start_soon(elector.run, leases.publish)
             await leases.first.wait()
             nursery.cancel_scope.cancel()

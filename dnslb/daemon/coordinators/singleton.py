@@ -41,8 +41,11 @@ class SingletonCoordinator(Coordinator):
         self._space_keeper = FailoverSpaceKeeper(
             path, self._store, self._directory_monitor, daemon.get_failover_bytes, daemon.alerts
         )
-        elector = SingletonElector(
-            self._store, instance_id=config.instance_id, owner_id=config.owner_id or ""
+        self._singleton_elector = elector = SingletonElector(
+            self._store,
+            daemon.alerts,
+            instance_id=config.instance_id,
+            owner_id=config.owner_id or "",
         )
         cluster = _SingleNode(config.instance_id, config.election, elector, self._directory_monitor)
         guarded_elector = DirectoryGuardedElector(elector, self._directory_monitor)
@@ -60,7 +63,9 @@ class SingletonCoordinator(Coordinator):
     async def leave(self, *, clean: bool) -> None:
         await super().leave(clean=clean)
         await self._directory_monitor.check_and_repair()
-        if clean and not self._directory_monitor.is_locked_by_other:
+        # Without a recorded start, the flag still describes the previous process.
+        has_run = self._singleton_elector.has_recorded_start
+        if clean and has_run and not self._directory_monitor.is_locked_by_other:
             await self._store.record_clean_stop()
 
     async def aclose(self) -> None:

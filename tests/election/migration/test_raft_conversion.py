@@ -36,6 +36,7 @@ from dnslb.model.state.stored_state import State
 from tests.election.raft.commands import expect_command_refused, propose_pause
 from tests.election.raft.daemons import RaftCluster, RaftDaemon
 from tests.generated.io_doubles import run_without_thread
+from tests.journal.file_waits import wait_for
 from tests.state_changes import set_pause
 
 NAMES = ("a", "b", "c")
@@ -220,6 +221,26 @@ async def test_nothing_is_converted_while_the_old_state_cannot_be_kept(
             await obstacle.rmdir()
         await propose_pause(leader, "example.org")
         assert kinds_of_new_commands(leader) == [*release.conversion, "rows"]
+
+
+@from_each_release
+async def test_leader_pages_for_as_long_as_it_cannot_keep_the_old_state(
+    autojump_clock, tmp_path: Path, release: OldRelease
+) -> None:
+    async with upgraded_cluster(tmp_path, release) as cluster:
+        for name in ("a", "b"):
+            await trio.Path(tmp_path / name / ROLLBACK_FILE).mkdir()
+            await cluster.open(name)
+        leader = await cluster.wait_for_lease_holder()
+        obstacle = trio.Path(leader.directory / ROLLBACK_FILE)
+        key = ("state-directory", str(obstacle))
+        await wait_for(lambda: key in leader.own_alerts_by_key)
+        assert leader.severities_by_key[key] == "critical"
+        assert "cannot be kept for a rollback" in leader.own_alerts_by_key[key]
+
+        await obstacle.rmdir()
+        await wait_for(lambda: key not in leader.own_alerts_by_key)
+        assert leader.member.machine.is_converted
 
 
 @from_each_release

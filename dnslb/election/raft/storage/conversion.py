@@ -11,12 +11,14 @@ from pathlib import Path
 
 import trio
 
+from dnslb.api.alert_kinds import Kind
 from dnslb.election.raft.node import RaftNode
 from dnslb.election.raft.storage.command_codec import ReplicatedChange
 from dnslb.election.raft.storage.state_machine import ReplicatedStateMachine, RollbackState
 from dnslb.election.singleton import write_rollback_file
 from dnslb.election.state_codec import FORMAT_VERSION, ROLLBACK_NAME
 from dnslb.errors import StoreError
+from dnslb.ports import Alerts
 
 log = logging.getLogger(__name__)
 
@@ -26,10 +28,19 @@ _RETRY_S = 5.0
 type Commit = Callable[[tuple[ReplicatedChange, ...]], Awaitable[object]]
 
 
+class _SnapshotNotWritten(StoreError):
+    """The rollback snapshot cannot be written to ``path``."""
+
+    def __init__(self, message: str, path: Path) -> None:
+        super().__init__(message)
+        self.path = path
+
+
 class StateConverter:
     """Commits the conversion as the leader, and writes the rollback snapshot on every member.
 
-    ``directory`` is the member's Raft directory, or None if nothing may be written there.
+    ``directory`` is the member's Raft directory, or None if nothing may be written there. A leader
+    that cannot write the snapshot can store no change, so it raises a critical alert.
     """
 
     def __init__(
@@ -38,11 +49,14 @@ class StateConverter:
         machine: ReplicatedStateMachine,
         directory: Path | None,
         commit: Commit,
+        alerts: Alerts,
     ) -> None:
         self._node = node
         self._machine = machine
         self._directory = directory
         self._commit = commit
+        self._alerts = alerts
+        self._alert_subject: str | None = None
         self._lock = trio.Lock()
         self._wakeup = trio.lowlevel.ParkingLot()
 
@@ -61,11 +75,29 @@ class StateConverter:
             elif self._must_convert:
                 try:
                     await self.convert()
+                except _SnapshotNotWritten as error:
+                    self._raise_alert(error)
+                    await trio.sleep(_RETRY_S)
                 except StoreError as error:
                     log.warning("cannot convert the replicated state; will retry: %s", error)
                     await trio.sleep(_RETRY_S)
             else:
+                self._clear_alert()
                 await self._wakeup.park()
+
+    def _raise_alert(self, error: _SnapshotNotWritten) -> None:
+        self._alert_subject = str(error.path)
+        message = f"the leader cannot convert the state, so it does not update DNS. {error}"
+        advice = (
+            "free disk space, repair the disk, or make another member the leader; dnslb retries "
+            f"every {_RETRY_S:g} s"
+        )
+        self._alerts.put("critical", Kind.STATE_DIRECTORY, self._alert_subject, message, advice)
+
+    def _clear_alert(self) -> None:
+        if self._alert_subject is not None:
+            self._alerts.clear(Kind.STATE_DIRECTORY, self._alert_subject)
+            self._alert_subject = None
 
     async def convert(self) -> None:
         """Commit the conversion, unless that is done. Raises `StoreError`."""
@@ -96,7 +128,9 @@ class StateConverter:
             return None
         path = self._directory / ROLLBACK_SNAPSHOT_NAME
         now_wall = self._node.clock.now().wall
-        await trio.to_thread.run_sync(
-            lambda: write_rollback_file(path, earlier.to_snapshot(now_wall))
-        )
+        data = await trio.to_thread.run_sync(earlier.to_snapshot, now_wall)
+        try:
+            await trio.to_thread.run_sync(write_rollback_file, path, data)
+        except StoreError as error:
+            raise _SnapshotNotWritten(str(error), path) from error
         return path
