@@ -4,8 +4,13 @@ If a database fails under 2,000 websites, the checks need half an hour to find t
 reports that most websites on its servers fail, and then stands for every name that has not passed
 there since. The incident stores those that have, so a restart or a new leader changes nothing.
 
-The failure is over when `SAMPLE_COUNT` of the page's names or all of them have recovered, or when
-more names have passed than failed.
+The evidence is that at least seven websites have failed on an address since the outage began, and
+that they are at least 70% of those checked there since then. It is also enough that 70% of all its
+websites are down. A name joins the page only if all of its failed addresses are such addresses.
+`website_results.py` knows which websites have passed.
+
+The failure is over when `SAMPLE_COUNT` of the page's names or all of them have recovered. It is
+also over when more names have passed than are down or unknown, or more than `PASSED_NAMES_MAX`.
 """
 
 import math

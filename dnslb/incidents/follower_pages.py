@@ -1,8 +1,10 @@
 """Lets a follower send the pages that the leader cannot deliver. No I/O.
 
 The leader's host may be the only one without a mail server, or without a route to the pager. The
-shared store shows which pages no receiver has accepted. If that lasts, each follower sends its
-receivers without ``match`` one copy, with the leader's ids, and later the resolution.
+shared store shows which pages no receiver without ``match`` has accepted. If that lasts, each
+follower sends its own such receivers one copy, with the leader's ids and the usual retries, and
+later the resolution (rule 12 of `paging.md`). It does so only while it has a lasting leader,
+because its state might otherwise be outdated.
 
 A follower stores nothing, so the leader keeps retrying, and a follower that restarts sends its copy
 again. The page stays stored until the leader has delivered the resolution too, or has given up.

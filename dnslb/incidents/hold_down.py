@@ -1,5 +1,10 @@
 """Decides when a problem has lasted long enough to open an incident. No I/O.
 
+The hold-down is a total within a window, so that repeated brief failures also page (rule 2 of
+`paging.md`). A critical alert must fire for 10 s within one minute, and a warning for 60 s within
+two. Some kinds have no hold-down (`Entry.skips_hold_down`), such as `unstable` and `crash-loop`,
+which already stand for repeated failures.
+
 On a clean stop, an instance saves in its own files how long up to `STORED_MAX` critical alerts have
 been firing.
 """

@@ -2,21 +2,39 @@
 
 1. An alert joins the incident of its root cause. A page takes in the failures of further names
    only if they are part of the same outage (`dnslb.incidents.intake`).
-2. Otherwise it opens one after the hold-down, with the others of its severity that are waiting.
+2. Otherwise it opens one after the hold-down, with the other critical alerts that are waiting.
+   Warnings share an incident only if they are of one kind and start together. A warning is not
+   sent while a critical alert covers it.
 3. It leaves when it is known to have been gone for long enough (`dnslb.incidents.recovery`). An
    incident without alerts of its own severity has resolved, and releases any warnings. A name that
    recovers and fails again leaves too, unless the outage flaps (`dnslb.incidents.relapses`).
-4. An incident is sent again when its severity rises, and when its own alerts first affect clients.
-   Further failed servers of its names join it after the hold-down, and it is sent again when that
-   first leaves a name without a healthy address. A page is also sent again for its first held
-   withdrawal, and when most websites on its servers turn out to fail.
+4. Further failed servers of its names join an incident after the hold-down. It is sent again, with
+   the same id, once for each of the changes that are listed below.
 5. A name leaves its incident as soon as its maintenance starts. If it is still down at the end, it
    joins no page that is open by then, but gets one of its own. So do the names that had joined
    its page silently, if that would otherwise name only names in maintenance.
 
+These changes send an incident again (rule 4 of `paging.md`). Only the second and the third set
+``worsened``, which asks a pager to page again although the id is the same.
+
+- It becomes critical, as when a name that had a warning for one failed server goes down completely.
+- Its own alerts affect clients for the first time, as when the agents have no majority, and one of
+  the remaining agents sees a new failure.
+- It includes a name without any healthy address for the first time. The last server may have failed
+  after a held withdrawal, or a name that has just paged for unknown health turns out to be down.
+  The incident takes the title and summary of that outage. If ``worsened`` was already set, the
+  outage opens a new incident instead, so that it still pages.
+- The obstacle of a blocked failover becomes known, such as a provider's error that is reported
+  after `failover-blocked` has paged.
+- A critical held withdrawal joins a page that has named none, and lasts 10 s. This happens when one
+  server recovers from a total outage, and withdrawing the others needs approval.
+- Most websites on its servers turn out to fail, within `intake.ASSUMED_FAILURE_S`. The first
+  message may have been sent when only five names had been found.
+
 Different alerts can report the same root cause, such as a server that takes down one name after
-another. An incident therefore keeps *evidence* of its causes: the failed addresses, or a digest
-of the provider's error.
+another. An incident therefore keeps *evidence* of its causes: the failed addresses, or a digest of
+the provider's error. Failures at the same site also count as one cause if they belong to one
+`outage` alert, which spans at most a minute.
 
 These alerts also stay in one incident:
 

@@ -1,11 +1,12 @@
 """Decides whether an open page can stand for the failure of a further name. No I/O.
 
 Failed servers take down their names one after another, as the checks find them, and that should
-page once. But one website can be broken on all servers for days, and its page must not hide the
-day on which those servers fail. So after its first `INTAKE_S`, a page takes in a further name only
-if that name has not passed since the page rang, and only while the servers' failure lasts. That is
-assumed for `ASSUMED_FAILURE_S`. It lasts longer only if the page has reported that most websites
-on those servers fail (`dnslb.incidents.failing_servers`).
+page once. But one website can be broken on all servers for days, and its page must not hide the day
+on which those servers fail. So after its first `INTAKE_S`, a page takes in a further name only if
+that name has not passed since the page rang, and only while the servers' failure lasts. That is
+assumed for `ASSUMED_FAILURE_S`. It lasts longer only if the page has reported that most websites on
+those servers fail (`dnslb.incidents.failing_servers`). It ends with the page's outage. Any other
+name opens its own incident, even if the same servers are involved (rule 6 of `paging.md`).
 
 An overload is the exception. It takes all names down in turn, but some need minutes to reach an
 alert of their own. A name that keeps going down is therefore judged by its first failure, and that

@@ -1,8 +1,10 @@
 """Lets a new process page soon for the failures that its predecessors did not report. No I/O.
 
-Such an *old failure* needs no hold-down, or repeated restarts could hide it. But the first checks
-find the names of one outage seconds apart. While the health of any name is unknown, each therefore
-waits briefly, and they open one incident.
+Such an *old failure* is a critical `all-down`, `family-down` or `failover-blocked` that has not
+been sent, although the failure began at least `OLD_FAILURE_S` ago (rule 9 of `paging.md`). It needs
+no hold-down, or repeated restarts could hide it. But the first checks find the names of one outage
+seconds apart. While the health of any name is unknown, each therefore waits briefly, and they open
+one incident.
 
 A stored held withdrawal fires from the start, 10 s before the watchdog reports the other names that
 were last seen down. It waits up to 15 s, so that those join it.

@@ -1,8 +1,10 @@
 """Delays the page for a name's first outage, so that one restart pages nobody. No I/O.
 
-When an outage has lasted for the usual hold-down, its page waits for another `EXTRA_WAIT_S`. Each
-name and kind gets that once in six hours, because repeated short outages must still page. A held
-withdrawal in that name waits equally long, or it would page for the same outage.
+When a critical `all-down` or `family-down` has lasted for the usual hold-down, its page waits for
+another `EXTRA_WAIT_S` (rule 5 of `paging.md`). Each name and kind gets that once in six hours,
+because repeated short outages must still page. An outage that is shorter than the hold-down does
+not use it up. A held withdrawal in that name waits equally long, or it would page for the same
+outage.
 
 The wait ends at a fixed time, which an instance keeps in its own store. Followers track it too, so
 neither a restart nor a leader change renews it.

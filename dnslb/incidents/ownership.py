@@ -3,6 +3,14 @@
 An incident normally gets an id that only its sender knows. If several instances may send the same
 incident, each derives a *shared id* from its kind, so that a pager shows it once.
 
+Each member sends the alerts about itself (rule 10 of `paging.md`). The exceptions are
+`member-unready`, `provider-unreachable` and the certificate alerts, which a Raft leader fetches and
+sends. Their incidents stay open while that member is disconnected.
+
+If the members have no leader, or cannot reach the Kubernetes Lease, each of them sends that
+incident under a shared id (rule 11). A later incident of that kind may have the same id again. With
+a Lease, the next leader resolves such an incident.
+
 A follower cannot tell why a failed address is still in DNS. If it opens an incident because no
 leader lasts, that stays open until the address recovers or is known to be withdrawn, or until a
 leader takes the incident over.

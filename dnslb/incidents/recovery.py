@@ -1,4 +1,12 @@
-"""Decides when an alert is known to have been gone for long enough to leave its incident."""
+"""Decides when an alert is known to have been gone for long enough to leave its incident.
+
+An alert must be gone for `RESOLVE_S` (rule 3 of `paging.md`). That time doubles whenever the alert
+returns within ten minutes, up to eight minutes. It does not run while dnslb cannot tell whether the
+alert is gone (`resolution.py`).
+
+A new process or leader has `STARTUP_GRACE_S` to detect the alerts of the open incidents again. The
+time therefore does not run in its first minute either.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

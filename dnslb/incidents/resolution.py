@@ -1,7 +1,10 @@
 """Decides whether an alert that no longer fires has ended, for the log and the incidents. No I/O.
 
 An alert also stops firing when dnslb loses the data to evaluate it, or when a worse one replaces
-it. The log then calls it closed rather than resolved, and its incident stays open.
+it. The log then calls it closed rather than resolved, and its incident stays open. This is the case
+while health is unknown, while a source or zone cannot be read, while there is no leader, and while
+the name has a total outage (rule 7 of `paging.md`). Removing a name from all instances does end its
+alerts.
 
 Each rule returns its reason as a clause for the log, or "" if the alert has ended.
 """

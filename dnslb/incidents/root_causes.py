@@ -2,6 +2,10 @@
 
 This is the only place that does so. The catalogue lists the kinds that can cause an alert, and the
 alerts' facts decide which of them fits. An alert is linked once, and keeps its link.
+
+If another critical alert already names the obstacle of a failover, `failover-blocked` becomes part
+of that alert (``part_of``). If only a warning names the obstacle, the warning becomes part of
+`failover-blocked` (`guard.md` 7.9).
 """
 
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
