@@ -1,7 +1,9 @@
 """Keeps disk space allocated for the largest failover, so that a full disk cannot block it.
 
 A failover is stored before it is sent (`guard.md` 4.5), and the state grows with it. The space is
-allocated inside the store's own files, where no other process can take it.
+allocated inside the store's own files, where no other process can take it. A copy-on-write file
+system needs free space even so. While the allocation fails, dnslb raises a critical alert
+(`leadership.md` 3.12).
 """
 
 import errno

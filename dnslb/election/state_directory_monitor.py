@@ -1,8 +1,8 @@
 """Detects that the state directory has lost its content, and rewrites the state from memory.
 
 A running instance has its whole state in memory, so it would otherwise keep working with files that
-a restart would not find (`leadership.md` 3.12). Once a second, the lock and state files are
-compared with what this process last wrote:
+a restart would not find (`leadership.md` 3.12). Once a second, and before each command, the lock
+and state files are compared with what this process last wrote:
 
 - Removed, moved or replaced: lock the directory again and rewrite the state. A file that someone
   else put there is kept under another name.

@@ -10,6 +10,10 @@ damaged or replaced, the holder rewrites it in three steps: read it, confirm the
 over the version that was read. A successor acquires the Lease before it claims the state, so either
 the confirmation fails, or the write conflicts, or the successor reads what was written.
 
+A holder that cannot update the ConfigMap raises a critical alert (`leadership.md` 3.16). After
+`HAND_OVER_AFTER_S` it releases the Lease, provided that a successor could do better. That is not so
+if the ConfigMap is immutable, or if this instance may have the only copy of the state.
+
 If the ConfigMap is deleted, emptied or replaced by an earlier copy, the other instances keep the
 newest state that they have seen, and write it back when they take over.
 

@@ -3,12 +3,26 @@
 A server may host thousands of names, so a sample of them stands for the rest. The rest are checked
 once the drain has ended (`dnslb.daemon.commands.unchecked`).
 
+The leader runs the checks of a sample itself, and asks its standalone agents to run them too
+(`drains.md` 8.5). The other members check a website once they learn that it has failed. A name that
+has passed is left out of later samples, until all have had their turn. If a sample still waits for
+its turns after half of the time, as many results from other names replace it. Once the override has
+ended, all agents check the server again.
+
+As always, the majority decides (`drains.md` 8.6). The leader waits up to 5 s for it to confirm a
+failure, plus the time that the leader's own checks took. Until ``down-after`` has passed, a failed
+address counts as one that would return to DNS.
+
 A plain ``clear`` has 6 s for its samples, and ``clear --wait`` has 80% of ``--timeout``. With
 auto-detected checks, that allows five names in a sample, or `SAMPLE_SIZE` with ``--wait``. A
 ``--timeout`` below 30 s allows fewer, such as seven for 10 s.
 
-A leader that is not an agent waits for the agents to report a hung server, but for at most 40% of
-``--timeout``.
+A leader that cannot run a check waits for an agent to report a pass, or for a down vote
+(`drains.md` 8.7). With an interval of up to 1 s, the votes are recent enough without that.
+Otherwise it waits for up to 5 s after the last check of the sample can have had its turn, and
+misses a failure that takes longer to show. ``clear --wait`` also allows the time that a hang needs
+to become a vote, which is one timeout for every two failures that ``fall`` requires. In all, it
+waits for at most 40% of ``--timeout``.
 """
 
 from collections import Counter

@@ -1,5 +1,8 @@
 """Remembers the server of each address in ``[servers]``, also after the address has left the file.
 
+``drain --wait`` needs the owners, because it also covers other records that lead to the same
+machine (`drains.md` 8.4).
+
 The current owners are stored too, because the file may be edited while dnslb is not running.
 """
 

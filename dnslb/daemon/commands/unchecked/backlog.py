@@ -1,5 +1,10 @@
 """The unchecked names of one address: when each counts as checked, and which to request. No I/O.
 
+A name counts as checked once an agent reports a pass that started after the last sample of
+``clear`` began, and the majority votes the address up (`drains.md` 8.8). An IPv6 address that
+cannot be checked is not awaited (`votes.md` 4.16). The awaited names are requested `AHEAD_S`
+seconds' worth at a time.
+
 A name is no longer awaited in these cases:
 
 - No agent can report that its check has passed, as with Go agents or etcd, and the time in which

@@ -1,7 +1,8 @@
 """Delays a ``drain --wait`` until the remaining servers have been checked (`drains.md` 8.9).
 
 The controller can then refuse the drain if a website works only on that server, before its clients
-have been moved to a broken one.
+have been moved to a broken one. The wait comes before the drain is submitted, so a drain that has
+been acknowledged is never delayed.
 
 The delay takes at most half of the time by which ``--timeout`` exceeds the TTL.
 """

@@ -1,4 +1,8 @@
-"""Stores a subset of an address's names in a size that does not grow with their number. No I/O."""
+"""Stores a subset of an address's names in a size that does not grow with their number. No I/O.
+
+An address has at most `RANGES_MAX` ranges of sorted names. They may therefore include some names
+that have already been checked.
+"""
 
 from collections.abc import Container, Iterable
 from itertools import pairwise

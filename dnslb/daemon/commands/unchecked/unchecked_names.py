@@ -1,4 +1,12 @@
-"""Has the agents check the unchecked names of all addresses, and keeps them in the stored state."""
+"""Has the agents check the unchecked names of all addresses, and keeps them in the stored state.
+
+If a name begins to fail, its other addresses become unchecked too, to show whether it fails
+everywhere. That is omitted if more than `COMPARED_NAMES_MAX` names fail on the address at once.
+
+The leader stores the unchecked names before ``clear`` replies, and its progress every 15 s
+(`drains.md` 8.10). Another process counts only the passes from after it read them, so no clocks are
+compared.
+"""
 
 import logging
 import math

@@ -3,6 +3,9 @@
 The first leader of this release commits the conversion before any other change (`leadership.md`
 5.10). Members of releases up to 0.12.0 could have different rows in some tables, so that command
 then carries the leader's whole state. Otherwise it is empty, and only marks the point of the copy.
+
+No member takes a snapshot until that command is committed, because the earlier release may run the
+member again, and could not read it.
 """
 
 import logging
