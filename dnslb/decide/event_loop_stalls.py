@@ -1,8 +1,9 @@
 """Computes how much of each event loop stall must not count as downtime.
 
-Continuous stalls must not prevent a withdrawal (`checks.md` 3.2). A small part of each stall
-therefore counts as elapsed time, and further stalls do not restart the round of checks that
-withdrawals wait for after a long one.
+A *stall* is a time in which dnslb's event loop did not run, and does not count towards
+``down-after``. But continuous stalls must not prevent a withdrawal (`checks.md` 3.2). A small part
+of each stall therefore counts as elapsed time, and further stalls do not restart the round of
+checks that withdrawals wait for after a long one.
 """
 
 from dnslb.model.current_time import Now

@@ -1,8 +1,10 @@
 """Lengthens the default interval of HTTP checks that are written as a URL, if a port has many.
 
-Together with the port's auto-detected website checks, they then send about one request per second.
-If those are at most `FULL_RATE_NAMES_MAX` in all, they are otherwise like any URL check. More have
-the intervals, the request budget and the sample of website checks.
+Together with the port's auto-detected website checks, they then send about one request per second
+(`checks.md` 6.14). If those are at most `FULL_RATE_NAMES_MAX` in all, they are otherwise like any
+URL check: they keep their quick retry, and each failure brings two others forward. More have the
+intervals, the request budget and the sample of website checks. Their port then gets a port check,
+which is no endpoint.
 
 A check keeps its interval if most names on its port share it, as they do a check in ``[servers]``,
 or if the operator has set it. The exception is a URL that many names list: to the operator it is

@@ -8,8 +8,9 @@ An idle connection must never harm the server, which may have few connection slo
 its clients to disconnect:
 
 - Right after the first one is opened, a trial check tests whether the server has spare capacity.
-- It is closed whenever a check to the same server is slow or fails. Such a failure does not count,
-  and the check is retried.
+- It is closed whenever a check to the same server is slow or fails, because it may have taken the
+  server's last slot. The check is retried, and the first failure counts only if nothing was
+  listening (`checks.md` 4.11).
 - If the retry succeeds, or the server keeps closing idle connections, none is kept for a back-off
   period.
 """

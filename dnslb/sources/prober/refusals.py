@@ -6,8 +6,13 @@ parameter, a redirect that a check need not follow, a diagnosis, or a guess of `
 address gets no trial for `REFUSAL_GAP_S` after it has refused one, for whichever name. Regular
 checks and detection are not limited.
 
-The limit outlasts a restart of the agent. It also covers the trial of the published name
-(`host_trials.py`).
+All trials of an agent share one ledger (`checks.md` 6.17). The limit outlasts a restart of the
+agent. It also covers the trial of the published name (`host_trials.py`).
+
+``dnslb check`` and ``dnslbctl probe`` send the parameter only where it has worked for the agent,
+and stop at the first refusal. The search of ``check`` for a host name that works stops there too
+(`one_off_trials.py`). The prober of ``dnslb plan``, which ``init`` also runs, makes no trials,
+because the next command would not know of a refusal.
 """
 
 import math

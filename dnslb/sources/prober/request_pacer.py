@@ -4,7 +4,9 @@ A redirect, or several checks of one server, sends requests within milliseconds.
 burst, as in nginx's ``limit_req``, rejects all but the first. Servers that have not returned such a
 status are not paced, because that would delay their checks for nothing.
 
-It serves the URL checks that keep their quick retry. All others have a `RequestBudget`.
+It serves the URL checks that keep their quick retry. All others have a `RequestBudget`. These
+checks have no rejections, because a Patroni replica returns 503 by design, and a Vault standby 429
+(`checks.md` 6.14). After such a status, their requests are only spaced out.
 """
 
 from dataclasses import dataclass

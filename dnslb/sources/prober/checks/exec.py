@@ -1,5 +1,9 @@
 """The ``exec`` check: runs a configured command and interprets its exit code.
 
+A command runs only if it is in the configuration of the host that runs it (`checks.md` 4.13). It
+never comes from a list of monitors, from discovery or from the stored state. A command that cannot
+tell whether the server works is inconclusive, and gives no vote.
+
 The command's environment contains none of the daemon's secrets. For the exit codes of monitoring
 plugins, see https://nagios-plugins.org/doc/guidelines.html.
 """

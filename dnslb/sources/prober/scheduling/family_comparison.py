@@ -1,5 +1,8 @@
 """Finds the IPv4 passes that do not show that a website has failed over IPv6 alone.
 
+When a website has failed on all of its IPv6 addresses, the agent checks it over IPv4 at once. When
+it recovers over IPv4, the agent checks its failed IPv6 addresses (`checks.md` 6.13).
+
 The controller deletes a name's AAAA record once IPv4 has worked for a while without IPv6. Each
 address has its own queue of website checks, so in an outage of both families one result may lag
 behind the other for longer than that. The agent therefore reports an IPv4 vote as `UNCOMPARED`:
@@ -8,7 +11,8 @@ behind the other for longer than that. The agent therefore reports an IPv4 vote 
 - after it has recovered, until the failed IPv6 checks have run again;
 - while it passes a simpler request than the one that fails over IPv6.
 
-A port that is down is compared by the port checks, which need no turns.
+The controller keeps the AAAA record meanwhile. A port that is down is compared by the port checks,
+which need no turns.
 """
 
 from dnslb.model.balancers.auto_checks import is_application_failure, is_website_check

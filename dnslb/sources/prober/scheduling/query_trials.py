@@ -1,6 +1,7 @@
 """Decides which website may try the parameter of `website_query` next.
 
-A refusal stops the trials of its address, so the websites that are likely to be refused go last.
+A refusal stops the trials of its address, so the websites that are likely to be refused go last,
+such as those that have been refused before. So do the redirect trials (`checks.md` 6.17).
 
 A jail counts by machine, and a machine may have many addresses, usually in one network. At most
 `REFUSING_GROUPS_MAX` *groups* of a network may therefore have a recent refusal, or a first trial in

@@ -1,4 +1,14 @@
-"""Follows the website checks in flight to one server, so that extra ones cannot overload it."""
+"""Follows the website checks in flight to one server, so that extra ones cannot overload it.
+
+Besides the regular and the prompted checks, a server with many names gets only `EXTRA_CHECKS_MAX`
+checks at once, or `SAMPLE_COUNT` while it is suspected (`checks.md` 6.12). It gets as many again
+for ``options-path``.
+
+A second check would keep an overload going (`checks.md` 6.3). A website of such a server therefore
+gets none while it is presumed down, or while the server's latest passing website check took more
+than a quarter of its ``timeout``. The price is that a slow server which then hangs leaves DNS one
+``timeout`` later.
+"""
 
 from collections import defaultdict, deque
 

@@ -12,7 +12,7 @@ While it is active:
 - Checks that come due are queued, and start in small batches, so that an iteration of the event
   loop stays short. A queued monitor skips its slots, which stretches its interval.
 - A batch starts only while the charge is within the allowance. The waits of all tasks count, so the
-  checks give way while dnslb is busy with a failover.
+  checks give way while dnslb is busy with a failover, and nearly stop during a large change.
 - Suspects start first, but after `SUSPECTS_IN_A_ROW_MAX` of them, so does one routine check.
   Among each of the two, the servers take turns (`FairQueue`).
 - Whatever the charge, a batch starts every `BATCH_GAP_S_MAX`, or every `URGENT_BATCH_GAP_S_MAX`.

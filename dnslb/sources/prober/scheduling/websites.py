@@ -2,7 +2,9 @@
 
 A *rejection* is a 429 or 403 that the website does not usually pass with, or a 503 within `PAUSE_S`
 of another check's admitted request. It is no evidence: the vote stays as it is, and the check is
-repeated. If the website then gives another response, that confirms a limiter.
+repeated after a pause that grows (`checks.md` 6.6). If the website then gives another response,
+that confirms a limiter. A 503 is no rejection if the website is already down and no limiter is
+confirmed, because it would slow the checks of the others.
 
 `limiter_rules.py` says when rejections become failures. These details complete it:
 

@@ -1,6 +1,7 @@
 """Matches regular expressions against response bodies in a subprocess (`regex_worker`).
 
-Python's ``re`` can run practically forever, and only killing its process stops it.
+Python's ``re`` can run practically forever, and only killing its process stops it. A match that
+takes too long makes the check inconclusive, so that it gives no vote (`checks.md` 4.13).
 """
 
 import subprocess

@@ -1,7 +1,8 @@
 """Fails a check that shows a `Sign` while another server of the name passes without it. No I/O.
 
 The comparison uses the results of the regular checks, and requests none of its own. While no other
-server does better, a check does not begin to fail.
+server does better, a check does not begin to fail. Each agent compares its own results, and knows
+nothing of drains (`checks.md` 6.18).
 
 - The other server's pass must have begun after the sign first appeared. Otherwise a change on all
   servers, such as the expiry of a shared certificate, would fail the one that is checked first.
