@@ -93,8 +93,8 @@ def test_the_readme_the_index_or_the_architecture_links_to_every_page() -> None:
 
 def test_no_user_page_links_to_the_internals() -> None:
     internals = ROOT / "docs/internals"
-    # The index lists every page, and the performance figures link to how they were measured.
-    exempt_pages = {"docs/README.md", "docs/CONTRIBUTING.md", "docs/reference/performance.md"}
+    # The index lists every page, and contributors need the internals.
+    exempt_pages = {"docs/README.md", "docs/CONTRIBUTING.md"}
     links = [
         f"{relative_path(page)}: {link}"
         for page in DOCUMENTS
