@@ -11,7 +11,6 @@ import shutil
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
-from itertools import groupby
 from pathlib import Path
 from typing import Any, Literal
 
@@ -111,12 +110,6 @@ class UpgradeSite:
     def wait_dns(self, *last_octets: int) -> None:
         self.wait(lambda: self.dns_setup.values(WWW) == ips_from_octets(*last_octets))
 
-    def dns_history(self) -> list[set[str]]:
-        """Return each set of addresses that the name has had, according to BIND's log."""
-        _, *updates = self.dns_setup.named.log.split(f"deleting rrset at '{WWW}' A\n")
-        written = (set(re.findall(rf"adding an RR at '{WWW}' A (\S+)", text)) for text in updates)
-        return [addresses for addresses, _ in groupby(written)]
-
     def check_failover(self, *last_octets: int) -> None:
         """Check that the last endpoint leaves DNS when it fails, and returns to these others."""
         self.endpoints[-1].down()
@@ -138,7 +131,7 @@ class UpgradeSite:
 
     def assert_dns_history(self, *last_octets: str) -> None:
         """Assert that the name had exactly these addresses in turn, from the first drain on."""
-        history = self.dns_history()
+        history = self.dns_setup.named.address_history(ZONE, WWW)
         expected = [ips_from_octets(*map(int, octets)) for octets in last_octets]
         assert history[history.index(ips_from_octets(1, 2, 3, 4, 5, 6)) + 1 :] == expected
 

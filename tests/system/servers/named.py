@@ -13,6 +13,7 @@ import subprocess
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from itertools import groupby
 from pathlib import Path
 
 import dns.query
@@ -168,6 +169,18 @@ class Named:
         return [
             " ".join(w for i, w in enumerate(_aligned_fields(line)) if i != 6) for line in lines
         ]
+
+    def address_history(self, zone: str, name: str) -> list[set[str]]:
+        """Return each set of A records that updates have given a new name, by BIND's journal."""
+        command = [require_program("named-journalprint"), self.directory / f"{zone}.db.jnl"]
+        journal = subprocess.run(command, check=True, capture_output=True, text=True).stdout
+        versions: list[set[str]] = [set()]
+        for action, owner, _, _, kind, value, *_ in map(str.split, journal.splitlines()):
+            if (action, kind) == ("del", "SOA"):  # Each transaction begins with this.
+                versions.append(set(versions[-1]))
+            elif (owner, kind) == (f"{name}.", "A"):
+                (versions[-1].add if action == "add" else versions[-1].remove)(value)
+        return [addresses for addresses, _ in groupby(versions)]
 
     def serial(self, zone: str) -> int:
         return self.transfer(zone).get_soa().serial
