@@ -5,10 +5,11 @@ import re
 import subprocess
 import sys
 import zipfile
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from importlib.metadata import Distribution, PackageNotFoundError, distribution
 from pathlib import Path
 
+import pytest
 from packaging.tags import parse_tag, sys_tags
 
 from tests.isolation import MACHINE_ENVIRON
@@ -20,7 +21,7 @@ PACKAGE_FILES_DIR = "usr/lib/dnslb/files"
 PYTHON = Path(sys.base_prefix, "bin/python3.15")
 
 
-def build_package(directory: Path, source: Path = ROOT) -> Path:
+def build_package(directory: Path, source: Path = ROOT, options: Sequence[str] = ()) -> Path:
     """Build the package of a source tree, or skip the test if that is not possible here."""
     environ = {"PATH": f"{PYTHON.parent}:/usr/bin:/bin:{os.environ['PATH']}"}
     dependencies = list(_installed_dependencies("dnslb"))
@@ -30,19 +31,29 @@ def build_package(directory: Path, source: Path = ROOT) -> Path:
         for dependency in dependencies:
             _build_wheel(dependency, wheel_dir)
         environ |= {"PIP_NO_INDEX": "1", "PIP_FIND_LINKS": str(wheel_dir)}
-    return _run_build(directory, source, environ)
+    return _run_build(directory, source, options, environ)
 
 
-def _run_build(directory: Path, source: Path, own_environ: Mapping[str, str]) -> Path:
+def _run_build(
+    directory: Path, source: Path, options: Sequence[str], own_environ: Mapping[str, str]
+) -> Path:
     require_program("dh")
     # pip may need the machine's proxy or index.
     environ = {**MACHINE_ENVIRON, **own_environ, "DPKG_DEB_COMPRESSOR_TYPE": "none"}
-    result = subprocess.run(
-        [source / BUILD_SCRIPT, directory], env=environ, capture_output=True, text=True, check=False
-    )
+    command = [source / BUILD_SCRIPT, *options, directory]
+    result = subprocess.run(command, env=environ, capture_output=True, text=True, check=False)
+    if "use a relocatable Python" in result.stderr:
+        pytest.skip(result.stderr)
     assert result.returncode == 0, result.stderr[-3000:]
     [package] = directory.glob("dnslb_*.deb")
     return package
+
+
+def build_wheels(directory: Path, name: str) -> None:
+    """Rebuild the wheels of an installed package and its dependencies."""
+    directory.mkdir()
+    for package in (distribution(name), *_installed_dependencies(name)):
+        _build_wheel(package, directory)
 
 
 def _installed_dependencies(name: str) -> Iterator[Distribution]:

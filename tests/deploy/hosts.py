@@ -244,6 +244,10 @@ class SystemdHost:
         assert result.returncode == 0, f"{self.name}: {script}\n{result.stdout}"
         return result.stdout
 
+    def remove_python(self) -> None:
+        """Leave the host without Python 3.15."""
+        self.run(f"rm /usr/local/bin/python3.15 && umount --lazy {PYTHON_DIR}")
+
     def close(self) -> None:
         """Stop the host as a power cut would. Killing only the holder would leave its PID 1
         running. A second call does nothing.
@@ -281,7 +285,14 @@ def wait_for(condition: Callable[[], bool]) -> None:
 
 def _write_dpkg_database(root_dir: Path) -> None:
     """The database of dpkg, with those packages that dnslb depends on."""
-    package_names = ("init-system-helpers", "libc6", "libgcc-s1", "python3", "systemd")
+    package_names = (
+        "ca-certificates",
+        "init-system-helpers",
+        "libc6",
+        "libgcc-s1",
+        "python3",
+        "systemd",
+    )
     status = subprocess.run(
         ["dpkg", "--status", *package_names], capture_output=True, check=True
     ).stdout

@@ -1,15 +1,18 @@
 """The Debian package on a host: installed by its guide, upgraded and removed."""
 
+import os
 import re
 import shlex
 import shutil
 import subprocess
+import sys
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
 from dnslb import __version__
+from dnslb.providers.octodns.installation import PACKAGED_CLASS_DIR, PACKAGED_PIP
 from tests.deploy.conftest import HostFactory
 from tests.deploy.debian import (
     BUILD_SCRIPT,
@@ -17,6 +20,7 @@ from tests.deploy.debian import (
     PYTHON,
     build_later_release,
     build_package,
+    build_wheels,
 )
 from tests.deploy.guides import section_commands
 from tests.deploy.hosts import PYTHON_DIR, SystemdHost, read_command_blocks, wait_for
@@ -24,16 +28,19 @@ from tests.deploy.manual import assert_manual_is_installed, run_without_warnings
 from tests.doubles.hosted.api import API_TOKEN, Fault, Reply
 from tests.doubles.hosted.cloudflare import Cloudflare
 from tests.doubles.messaging_services import URL_BY_SERVICE, running_services
+from tests.doubles.pki import Authority
 from tests.doubles.route53_moto import ACCESS_KEY_ID, MotoRoute53
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.repository import ROOT
 from tests.system.faults.network import NetNamespace
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed, start_named
 from tests.system.servers.mail_server import running_mail_server
+from tests.system.upgrades.releases import extract_source
 
 __all__ = ["start_named"]
 
 GUIDE_PATH = ROOT / "docs/deploy/systemd/README.md"
+PACKAGE_GUIDE_PATH = "docs/deploy/debian/README.md"
 BY_HAND_GUIDE_PATH = "docs/deploy/systemd/by-hand.md"
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 CHATS = ("Slack", "Teams", "Telegram", "Discord", "ntfy")
@@ -42,6 +49,17 @@ for address in {IP_A} {IP_B}; do
     ip address add $address dev lo
     systemd-run --unit web-$address /usr/bin/python3 -m http.server 80 --bind $address
 done
+"""
+HANDSHAKE_SCRIPT = """
+import socket, ssl, threading
+server = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+server.load_cert_chain("server.pem", "server.key")
+server.num_tickets = 0
+left, right = socket.socketpair()
+threading.Thread(target=server.wrap_socket, args=(left, True)).start()
+client = ssl.create_default_context()
+client.verify_flags &= ~ssl.VERIFY_X509_STRICT
+client.wrap_socket(right, server_hostname="localhost")
 """
 ASSUME_ROLE_RESPONSE = """\
 <AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>
@@ -58,9 +76,7 @@ def deb_file(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def unpack(deb_file: Path, directory: Path) -> Path:
     """Unpack the package as the upgrade notes do, and return the directory of its commands."""
     subprocess.run(["dpkg-deb", "--extract", deb_file, directory], check=True)
-    bin_dir = directory / PACKAGE_FILES_DIR / "bin"
-    (bin_dir / "python3").symlink_to(PYTHON)
-    return bin_dir
+    return directory / PACKAGE_FILES_DIR / "bin"
 
 
 @pytest.mark.slow
@@ -88,6 +104,34 @@ def test_package_includes_the_manual_and_examples(deb_file: Path, tmp_path: Path
     assert "\nExecStart=/usr/bin/dnslbctl web " in web_unit.read_text()
     assert "LoadCredential" not in web_unit.read_text()
     subprocess.run([bin_dir / "python3", "-c", "import dnslbctl.web.server"], check=True, cwd="/")
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(550)  # as above
+def test_bundled_python_is_complete_and_does_not_name_its_origin(
+    deb_file: Path, tmp_path: Path
+) -> None:
+    python = unpack(deb_file, tmp_path) / "python3"
+    prefix = tmp_path / PACKAGE_FILES_DIR / "python"
+    for origin in {sys.base_prefix, os.path.realpath(sys.base_prefix)}:
+        search = ["grep", "-rlF", f"{origin}/", tmp_path / "usr/lib"]
+        assert subprocess.run(search, capture_output=True, check=False).stdout == b""
+    assert run_without_warnings(python, "-c", "import sys; print(sys.base_prefix)") == f"{prefix}\n"
+    script = (
+        "import importlib.util, sys\n"
+        "print(sorted(filter(importlib.util.find_spec, sys.stdlib_module_names)))"
+    )
+    assert run_without_warnings(python, "-c", script) == run_without_warnings(PYTHON, "-c", script)
+    assert "PYTHON SOFTWARE FOUNDATION" in (prefix / "licenses/python/LICENSE.txt").read_text()
+    assert str(tmp_path) in run_without_warnings(python, "-m", "pip", "--version")
+
+
+@pytest.mark.parametrize("arguments", [["--revision"], ["--revision", "x"], ["-h"], ["a", "b"]])
+def test_build_rejects_invalid_arguments(arguments: list[str], tmp_path: Path) -> None:
+    command = [ROOT / BUILD_SCRIPT, *arguments]
+    result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert result.stderr == "usage: build [--revision NUMBER] [DIRECTORY]\n"
+    assert result.returncode == 2
 
 
 @pytest.mark.slow
@@ -136,8 +180,32 @@ class SingleHost:
         pid = self.run("systemctl show --property=MainPID --value dnslb").strip()
         return self.run(f"tr '\\0' '\\n' </proc/{pid}/cmdline | sed -n '1s:/bin/.*::p'").strip()
 
+    @property
+    def interpreter(self) -> str:
+        """The executable of the daemon's process."""
+        pid = self.run("systemctl show --property=MainPID --value dnslb").strip()
+        return self.run(f"readlink /proc/{pid}/exe").strip()
+
     def wait_published(self, *addresses: str) -> None:
         wait_for(lambda: self.dns_setup.values(f"www.{ZONE}") == set(addresses))
+
+
+def assert_python_trusts_the_system_cas(host: SystemdHost, directory: Path) -> None:
+    """Assert that for Python's own defaults, which pip and other libraries use."""
+    directory.mkdir()
+    files = Authority(directory).issue("localhost")
+    for name, path in {
+        "ca.pem": files.ca,
+        "server.pem": files.cert,
+        "server.key": files.key,
+    }.items():
+        shutil.copy(path, host.root_dir / "root" / name)
+    (host.root_dir / "root/handshake.py").write_text(HANDSHAKE_SCRIPT)
+    command = "cd /root && /usr/lib/dnslb/current/bin/python3 handshake.py"
+    assert "CERTIFICATE_VERIFY_FAILED" in host.run(f"{command} || true")
+    # As update-ca-certificates does.
+    host.run("install -Dt /etc/ssl/certs ~/ca.pem && openssl rehash /etc/ssl/certs")
+    host.run(command)
 
 
 @pytest.fixture
@@ -153,12 +221,14 @@ def single_host(
 @pytest.mark.slow
 @pytest.mark.timeout(550)  # everything in it starts from nothing
 def test_package_installs_refuses_an_incompatible_upgrade_and_uninstalls(
-    single_host: SingleHost, deb_file: Path
+    single_host: SingleHost, deb_file: Path, tmp_path: Path
 ) -> None:
     [block] = read_command_blocks(GUIDE_PATH)
     install_command, start_command = block.script.splitlines()
     assert install_command == f"apt install ./dnslb_{__version__}_amd64.deb"
+    single_host.host.remove_python()
     single_host.install(deb_file)
+    assert_python_trusts_the_system_cas(single_host.host, tmp_path / "pki")
     single_host.run("touch /usr/local/lib/dnslb/octodns_example.py")
     commands = "dnslbctl --version; /usr/lib/dnslb/current/bin/python3 -Bc 'import octodns_example'"
     assert single_host.run(f"({commands}) >/dev/null") == ""
@@ -188,30 +258,59 @@ def test_package_installs_refuses_an_incompatible_upgrade_and_uninstalls(
     assert single_host.run(find_command) == ""
 
 
-@pytest.mark.slow
+@pytest.mark.long
+@pytest.mark.timeout(1800)  # includes three builds and four installations
+def test_upgrade_from_0_13_0_needs_no_python_on_the_host_afterwards(
+    single_host: SingleHost, deb_file: Path, tmp_path: Path
+) -> None:
+    """A security update and its rollback follow, each with its own Python."""
+    old_source = extract_source("0.13.0", tmp_path / "old-source")
+    single_host.install(build_package(tmp_path / "old", old_source))
+    single_host.run(
+        f"dnslb init www.{ZONE} -o /etc/dnslb/dnslb.toml --provider bind --bind-key-file "
+        f"/etc/bind/dnslb.key --bind-server 127.0.0.1:{single_host.dns_setup.named.port}\n"
+        "systemctl enable --now dnslb"
+    )
+    wait_for(lambda: "2 of 2 up" in single_host.run("dnslbctl status || true"))
+    single_host.run(f"dnslbctl drain {IP_B} --reason disk")
+    single_host.wait_published(IP_A)
+    assert single_host.interpreter == f"{PYTHON_DIR}/bin/python3.15"
+
+    def assert_runs_own_python(version: str) -> None:
+        assert single_host.interpreter == f"/usr/lib/dnslb/{version}/python/bin/python3.15"
+        assert single_host.run("ls -d /usr/lib/dnslb/[0-9]*") == f"/usr/lib/dnslb/{version}\n"
+        assert "disk" in single_host.run("dnslbctl overrides")
+
+    single_host.install(deb_file)
+    assert_runs_own_python(__version__)
+    single_host.host.remove_python()
+    single_host.run("systemctl restart dnslb")
+    single_host.install(build_package(tmp_path / "rebuild", options=("--revision", "1")))
+    assert_runs_own_python(f"{__version__}+1")
+    single_host.install(deb_file)
+    assert_runs_own_python(__version__)
+
+    single_host.run(f"dnslbctl clear {IP_B} --reason disk")
+    single_host.wait_published(IP_A, IP_B)
+    single_host.run(f"systemctl stop web-{IP_A}")
+    single_host.wait_published(IP_B)
+
+
+@pytest.mark.long
 @pytest.mark.timeout(550)  # as above
-def test_package_is_refused_without_a_python_that_the_service_can_run(
+def test_guide_installs_a_class_with_the_packaged_pip(
     single_host: SingleHost, deb_file: Path
 ) -> None:
-    link = "/usr/local/bin/python3.15"
-    single_host.run(f"rm -f {link} /usr/bin/python3.15")
-    with pytest.raises(AssertionError, match=r"install Python 3\.15 first"):
-        single_host.install(deb_file)
-    single_host.run(f"cp /bin/false ~/python && ln -s ~/python {link}")
-    with pytest.raises(AssertionError, match="leads into a home directory"):
-        single_host.install(deb_file)
-    working_python = PYTHON_DIR / "bin/python3.15"
-    single_host.run(f"ln -sf {working_python} ~/python")
-    with pytest.raises(AssertionError, match="leads into a home directory"):
-        single_host.install(deb_file)
-    single_host.run(f"mkdir -m 700 /opt/private && ln -s {working_python} /opt/private/python")
-    single_host.run(f"ln -sf /opt/private/python {link}")
-    with pytest.raises(AssertionError, match="only root can run"):
-        single_host.install(deb_file)
-    single_host.run(f"ln -sf /bin/false {link}")
-    with pytest.raises(AssertionError, match="cannot import sqlite3 and ssl"):
-        single_host.install(deb_file)
-    assert single_host.run("find /usr/lib /etc -maxdepth 1 -name dnslb") == ""
+    single_host.host.remove_python()
+    single_host.install(deb_file)
+    wheel_dir = single_host.host.root_dir / "root/wheels"
+    build_wheels(wheel_dir, "octodns-hetzner")
+    (command,) = section_commands(PACKAGE_GUIDE_PATH, "octoDNS")
+    assert command.startswith(f"{PACKAGED_PIP} install ")
+    single_host.run(f"export PIP_NO_INDEX=1 PIP_FIND_LINKS=~/wheels\n{command}")
+    python = "setpriv --reuid=dnslb /usr/lib/dnslb/current/bin/python3"
+    output = single_host.run(f"{python} -c 'import octodns_hetzner as m; print(m.__file__)'")
+    assert output.startswith(f"{PACKAGED_CLASS_DIR}/")
 
 
 @pytest.mark.long

@@ -15,7 +15,7 @@ from dnslb.cli.init.zone_location import octodns_lines, provider_toml_lines
 from dnslb.config.syntax.toml_values import toml_value
 from dnslb.model.balancers.loadbalancer import Policy
 from dnslb.model.sanitize_text import to_printable
-from dnslb.providers.octodns.installation import PACKAGED_CLASS_DIR
+from dnslb.providers.octodns.installation import PACKAGED_CLASS_DIR, PACKAGED_PIP
 
 LINE_WIDTH = 100
 DEFAULT_TTL = Policy().ttl
@@ -58,9 +58,10 @@ def render_config(
     if ca_file is not None:
         lines.append(f"ca = {toml_value(str(ca_file))}  # verifies the servers of all names")
     if location.service is not None and location.octodns:
-        is_packaged = PACKAGED_CLASS_DIR in sys.path
-        pip_args = f"--target {PACKAGED_CLASS_DIR} octodns" if is_packaged else "'.[octodns]'"
-        command = f"pip install {pip_args} {location.service.requirement}"
+        install = "pip install '.[octodns]'"
+        if PACKAGED_CLASS_DIR in sys.path:
+            install = f"{PACKAGED_PIP} install --target {PACKAGED_CLASS_DIR} octodns"
+        command = f"{install} {location.service.requirement}"
         lines += ["", *_comment(f"{command}, and set these variables:"), *octodns_lines(locations)]
     groups = group_endpoints(sites, server_by_address)
     lines += ["", *_notify_lines(receivers), "", *_server_lines(groups.members_by_group), "[lb]"]

@@ -7,6 +7,8 @@ from dnslb.providers.octodns.write_behaviour import reviewed_version
 
 PACKAGED_CLASS_DIR = "/usr/local/lib/dnslb"
 """Where the Debian package looks for provider classes; its own directory is replaced on upgrade."""
+PACKAGED_PIP = "/usr/lib/dnslb/current/bin/python3 -m pip"
+"""The Debian package's own pip; the host may have no other Python of the same version."""
 
 
 def requirement_for(class_name: str) -> str:
@@ -25,5 +27,5 @@ def install_command(class_name: str) -> str:
     command = f"{shlex.quote(sys.executable)} -m pip install 'dnslb[octodns]'"
     if PACKAGED_CLASS_DIR in sys.path:
         # Without --upgrade, pip leaves another version in the target directory.
-        command = f"python3.15 -m pip install --upgrade --target {PACKAGED_CLASS_DIR} octodns"
+        command = f"{PACKAGED_PIP} install --upgrade --target {PACKAGED_CLASS_DIR} octodns"
     return f"{command} {requirement_for(class_name)}".rstrip()

@@ -60,6 +60,7 @@ def test_missing_octodns_error_shows_the_install_command(monkeypatch: pytest.Mon
     )
     monkeypatch.setattr(sys, "path", [*sys.path, PACKAGED_CLASS_DIR])
     assert refusal_message("octodns_route53.Route53Provider").endswith(
+        ": /usr/lib/dnslb/current/bin/python3 -m pip install --upgrade"
         f" --target {PACKAGED_CLASS_DIR} octodns octodns-route53==1.3.1"
     )
 

@@ -3,7 +3,8 @@
 libraries.py DNSLB KUBERNETES
 
 DNSLB becomes a virtual environment, so that `sys.executable` finds the dependencies in child
-processes too. KUBERNETES receives the dependencies of the Kubernetes election.
+processes too. The caller links bin/python3 to the interpreter. KUBERNETES receives the
+dependencies of the Kubernetes election.
 """
 
 import os
@@ -32,6 +33,7 @@ class Pip:
     def __init__(self, directory: Path) -> None:
         subprocess.run([sys.executable, "-m", "venv", directory], check=True)
         self._python = directory / "bin/python3"
+        self._site = directory / f"lib/python{_PYTHON_VERSION}/site-packages"
 
     def __call__(self, command: str, *arguments: str | Path) -> None:
         subprocess.run([self._python, "-m", "pip", command, "--quiet", *arguments], check=True)
@@ -41,6 +43,11 @@ class Pip:
         self("install", "--no-compile", "--target", target, *constraints, *requirements)
         # Remove the dependencies' own scripts.
         rmtree(target / "bin", ignore_errors=True)
+
+    def copy_to(self, target: Path) -> None:
+        """Install pip itself, with which the operator adds octoDNS classes."""
+        for directory in self._site.glob("pip*"):
+            copytree(directory, target / directory.name, ignore=ignore_patterns("__pycache__"))
 
 
 def write_commands(entry_points_by_name: dict[str, str], directory: Path, release: str) -> None:
@@ -55,7 +62,7 @@ def write_commands(entry_points_by_name: dict[str, str], directory: Path, releas
 
 def build_libraries(main: Path, kubernetes: Path, work_dir: Path) -> None:
     project = tomllib.loads(Path("pyproject.toml").read_text())["project"]
-    (version,) = re.findall('__version__ = "(.*)"', Path("dnslb/__init__.py").read_text())
+    version = subprocess.check_output(["dpkg-parsechangelog", "-SVersion"], text=True).strip()
     site = main / "lib/python3/site-packages"
     route53 = site.with_name("route53")  # See dnslb_paths.py.
     requirements_by_dir: dict[Path, list[str]] = {site: [], kubernetes: []}
@@ -66,6 +73,7 @@ def build_libraries(main: Path, kubernetes: Path, work_dir: Path) -> None:
     pip = Pip(work_dir / "pip")
     for target, requirements in requirements_by_dir.items():
         pip.install(requirements, target)
+    pip.copy_to(site)
     for service in (route53 / "botocore/data").iterdir():
         if service.is_dir() and service.name not in AWS_SERVICES:
             rmtree(service)
@@ -75,7 +83,6 @@ def build_libraries(main: Path, kubernetes: Path, work_dir: Path) -> None:
     (site / "dnslb_paths.start").write_text("dnslb_paths:extend\n")
 
     (main / "bin").mkdir()
-    (main / "bin/python3").symlink_to(Path(sys.executable).resolve())
     (main / "lib" / f"python{_PYTHON_VERSION}").symlink_to("python3")
     # Without "home", Python finds its standard library through the link.
     (main / "pyvenv.cfg").write_text("include-system-site-packages = false\n")
