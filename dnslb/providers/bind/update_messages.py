@@ -2,9 +2,9 @@
 
 import ipaddress
 from collections.abc import Iterable
-from functools import lru_cache
 from typing import NamedTuple
 
+from dnslb.model.caches import clearable_cache
 from dnslb.net.dns.wire import (
     CLASS_ANY,
     CLASS_IN,
@@ -39,7 +39,7 @@ def address_rdata(address: str) -> bytes:
     return ipaddress.ip_address(address).packed
 
 
-@lru_cache(maxsize=1024)
+@clearable_cache(1024)
 def value_rdata(rtype: str, value: str) -> bytes:
     """Encode a canonical address or CNAME target as the rdata of a record of type ``rtype``."""
     return encode_name(value[:-1]) if rtype == "CNAME" else address_rdata(value)
