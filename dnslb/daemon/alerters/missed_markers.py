@@ -84,11 +84,14 @@ class MissedMarkerAlerter:
         }
         if status.lease is None:
             return
+        token = status.lease.token
+        unconfirmed = {n: zone for n, zone in self._zones.items() if zone.confirmed_token != token}
+        if not unconfirmed:
+            return
         async with trio.open_nursery() as nursery:
-            for name, zone in self._zones.items():
-                if zone.confirmed_token != status.lease.token:
-                    nursery.start_soon(self._query_zone, name, zone, status.lease.token)
-                    await trio.sleep(ZONE_PAUSE_S)
+            for name, zone in unconfirmed.items():
+                nursery.start_soon(self._query_zone, name, zone, token)
+                await trio.sleep(ZONE_PAUSE_S)
 
     async def _query_zone(self, name: str, zone: _Zone, token: FencingToken) -> None:
         try:
