@@ -14,7 +14,7 @@ from fnmatch import fnmatchcase
 from itertools import takewhile
 from pathlib import Path
 
-from dnslb.net.system.path_checks import is_dir
+from dnslb.net.system.path_checks import exists, is_dir
 
 MATCHES_MAX = 20_000
 _WILDCARD_RE = re.compile(r"[*?]|\[.+\]")
@@ -68,5 +68,5 @@ def _matching_entries(directory: Path, part: str) -> list[Path]:
 
 def _may_be(path: Path, *, directory: bool) -> bool:
     """Return whether ``path`` has the wanted type. A broken link may have had either."""
-    is_broken_link = path.is_symlink() and not path.exists()
+    is_broken_link = path.is_symlink() and not exists(path)
     return is_broken_link or is_dir(path) == directory
