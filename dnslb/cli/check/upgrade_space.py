@@ -8,6 +8,7 @@ from dnslb.election.singleton import STATE_FILE_NAME, SlotFile
 from dnslb.election.state_codec import has_earlier_format
 from dnslb.errors import LocalError
 from dnslb.net.system.file_io_timeouts import call_with_timeout
+from dnslb.net.system.path_checks import exists
 lazy from dnslb.election.raft.storage.sqlite_store import DATABASE_NAME
 
 _STATE_COPIES = 4
@@ -55,4 +56,4 @@ def _raft_store_bytes(directory: Path) -> int:
     member's lock would keep us from reading it.
     """
     paths = (directory / f"{DATABASE_NAME}{suffix}" for suffix in ("", "-wal"))
-    return sum(path.stat().st_size for path in paths if path.exists())
+    return sum(path.stat().st_size for path in paths if exists(path))
