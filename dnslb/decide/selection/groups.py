@@ -55,7 +55,7 @@ class GroupKey(NamedTuple):
     outages: Hashable
     overrides: Hashable
     is_in_maintenance: bool
-    records: Hashable
+    records: tuple[object, ...]
     """What DNS has, and what the stored state says about that."""
     unchecked_since_clear: Hashable
 
