@@ -8,8 +8,9 @@ them until it shows otherwise. Each result is reported once, and no write waits 
 import heapq
 import random
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
+from functools import partial
 from itertools import islice
 from operator import attrgetter
 from typing import NamedTuple
@@ -109,8 +110,8 @@ class ServerWatch:
     """Polls one name server of a zone for the records that it does not serve yet.
 
     The server is queried in rounds, which continue only while it returns the expected records. A
-    lagging or unresponsive server therefore gets one query per round, however many records it
-    lacks, apart from one `query_unchecked`. A record that is still missing moves to the end of
+    lagging or unresponsive server therefore gets one or two queries per round, however many records
+    it lacks, apart from one `query_unchecked`. A record that is still missing moves to the end of
     ``missing``, so that the others get their turn. Newer versions of a record do not reset the time
     for which the server has lagged.
 
@@ -196,32 +197,55 @@ class ServerWatch:
         self._last_records.pop(key, None)
         self._replaced_versions.pop(key, None)
 
-    async def poll_once(self) -> bool:
+    async def poll_once(self) -> None:
         """Query this server for the records that it lacked, until a response is unexpected.
 
-        Returns whether all responses were as expected. At most `BATCHES_PER_ROUND_MAX` batches are
-        sent.
+        A server receives writes in order. If it lacks one, it may thus already have earlier ones,
+        so those are queried next, beginning with the oldest.
         """
+        lacked_rrset = await self._query_until_mismatch(self._next_in_turn)
+        if lacked_rrset is not None and not self._last_mismatch.is_unanswered:
+            await self._query_until_mismatch(partial(self._written_before, lacked_rrset))
+        self.attempt = 0 if lacked_rrset is None else self.attempt + 1
+
+    def _next_in_turn(self) -> Iterable[ExpectedRRset]:
+        return self.missing.values()
+
+    def _written_before(self, later_rrset: ExpectedRRset) -> list[ExpectedRRset]:
+        earlier_rrsets = (
+            rrset
+            for rrset in self.missing.values()
+            if rrset.plan_id is not None and rrset.applied_mono < later_rrset.applied_mono
+        )
+        return heapq.nsmallest(BATCH_MAX, earlier_rrsets, key=attrgetter("applied_mono"))
+
+    async def _query_until_mismatch(
+        self, next_rrsets: Callable[[], Iterable[ExpectedRRset]]
+    ) -> ExpectedRRset | None:
+        """Send at most `BATCHES_PER_ROUND_MAX` batches; return the record that mismatched."""
         batch_size = 1
-        has_mismatch = False
         for _ in range(BATCHES_PER_ROUND_MAX):
-            batch = list(islice(self.missing.values(), batch_size))
-            if not batch or has_mismatch:
+            batch = list(islice(next_rrsets(), batch_size))
+            if not batch:
                 break
             answers = await self._query_all(batch)
-            matches = [self._apply_answer(*pair) for pair in zip(batch, answers, strict=True)]
-            has_mismatch = not all(matches)
+            lacked_rrsets = [
+                rrset
+                for rrset, answer in zip(batch, answers, strict=True)
+                if not self._apply_answer(rrset, answer)
+            ]
             batch_size = BATCH_MAX
             if self.missing and all(expectation.plan_id is None for expectation in batch):
                 with trio.move_on_after(BATCH_PAUSE_S):
                     await self.wakeup_event.wait()
-        self.attempt = self.attempt + 1 if has_mismatch else 0
-        return not has_mismatch
+            if lacked_rrsets:
+                return lacked_rrsets[0]
+        return None
 
     async def query_unchecked(self, now_mono: float, timeout_s: float) -> None:
         """Query a server that will soon be overdue once for each record with no known response.
 
-        At one query per round, many names would not get their alerts by `verify-timeout`.
+        In rounds alone, many names would not get their alerts by `verify-timeout`.
         """
         if not self.missing or not self._is_overdue(now_mono, timeout_s - FULL_QUERY_LEAD_S):
             return

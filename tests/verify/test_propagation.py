@@ -349,6 +349,26 @@ async def test_name_that_never_gets_a_response_does_not_hide_the_others(
     assert harness.lagging_servers[0].names == (str(keys[0]),)
 
 
+async def test_newer_lagging_changes_do_not_delay_the_confirmation_of_older_ones(
+    start_verifier: StartVerifier, autojump_clock: MockClock
+) -> None:
+    harness = start_verifier(NS1)
+    keys = [key(f"n{i}") for i in range(40)]
+    harness.servers.set_records(OLD, *keys)
+    expected_by_key = {}
+    for rrset_key in keys:
+        expected_by_key |= harness.make_expectations(rrset_key)
+        harness.watch.expect_nowait(ZONE, dict(expected_by_key))
+        await trio.sleep(0.5)
+    await trio.sleep(15)
+    harness.servers.set_records(NEW_IPS, *keys[:20])
+    await trio.sleep(3)
+    assert sorted(harness.verified_keys) == sorted(keys[:20])
+    query_count = harness.servers.query_counts[NS1]
+    await trio.sleep(20)
+    assert harness.servers.query_counts[NS1] - query_count < 40
+
+
 async def test_new_change_is_queried_immediately_on_overdue_server(
     start_verifier: StartVerifier, autojump_clock: MockClock
 ) -> None:
