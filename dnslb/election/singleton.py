@@ -372,7 +372,6 @@ def write_rollback_file(path: Path, data: bytes) -> None:
         ) from e
 
 
-STATE_FILE_NAME = "state.json"
 NONCES_MAX = 64
 """How many nonces of earlier dnslb processes the state file remembers.
 

@@ -12,6 +12,7 @@ from dnslb.errors import LocalError
 from dnslb.net.system.file_io_timeouts import call_with_timeout, check_can_create, sync_directory
 from dnslb.net.system.path_checks import is_dir
 
+STATE_FILE_NAME = "state.json"
 LOCK_FILE_NAME = "lock"
 REPLACED_SUFFIX = ".replaced"
 """If someone replaces a state file while dnslb is running, dnslb keeps their file under this suffix

@@ -190,10 +190,10 @@ def test_unencodable_output_is_escaped_without_traceback(tmp_path: Path) -> None
 
 
 @pytest.mark.slow
-def test_check_imports_no_heavy_dependencies() -> None:
+def test_check_imports_no_heavy_dependencies(tmp_path) -> None:
     code = (
         "import sys; from dnslb.cli.main import run;"
-        "run(['check', '-election=singleton']);"
+        f"run(['check', '-election=singleton', '--state-dir={tmp_path}']);"
         "print([m for m in ('trio', 'httpx', 'dns', 'ssl', 'msgspec') if m in sys.modules])"
     )
     result = subprocess.run(

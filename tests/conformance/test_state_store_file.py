@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
+from dnslb.election.singleton import StateFileStore
+from dnslb.election.state_directory import STATE_FILE_NAME
 from dnslb.ports import StateStore
 from tests.conformance.state_store import PublishedStates, StateStoreSuite, running_store
 from tests.fake_clock import FakeClock

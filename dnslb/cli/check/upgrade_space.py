@@ -4,12 +4,13 @@ import os
 from pathlib import Path
 
 from dnslb.config.config import Config
-from dnslb.election.singleton import STATE_FILE_NAME, SlotFile
-from dnslb.election.state_codec import has_earlier_format
+from dnslb.election.state_directory import STATE_FILE_NAME
 from dnslb.errors import LocalError
 from dnslb.net.system.file_io_timeouts import call_with_timeout
 from dnslb.net.system.path_checks import exists
 lazy from dnslb.election.raft.storage.sqlite_store import DATABASE_NAME
+lazy from dnslb.election.singleton import SlotFile
+lazy from dnslb.election.state_codec import has_earlier_format
 
 _STATE_COPIES = 4
 """The rollback copy, and a new state file with two slots of one and a half times the state."""
@@ -45,7 +46,9 @@ def check_upgrade_space(config: Config) -> None:
 
 def _state_file_conversion_bytes(directory: Path) -> int:
     """Return the space that the conversion of the state file needs, or 0 if none is due."""
-    data = SlotFile(directory / STATE_FILE_NAME).read()
+    path = directory / STATE_FILE_NAME
+    # Without a file, avoid the slow import of the code that reads it.
+    data = SlotFile(path).read() if exists(path) else None
     return _STATE_COPIES * len(data) if data is not None and has_earlier_format(data) else 0
 
 

@@ -25,8 +25,8 @@ from dnslb.daemon.coordinators.carried_overrides import (
     describe_overrides,
 )
 from dnslb.daemon.publish.provider_bundle import ProviderBundle
-from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
-from dnslb.election.state_directory import is_in_use
+from dnslb.election.singleton import StateFileStore
+from dnslb.election.state_directory import STATE_FILE_NAME, is_in_use
 from dnslb.errors import DnslbError, LocalError
 from dnslb.model.election.lease import FencingToken
 from dnslb.model.names import most_specific_zone, plain_name

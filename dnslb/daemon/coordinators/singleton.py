@@ -9,8 +9,8 @@ from dnslb.config.config import Config
 from dnslb.daemon.coordinators.base import Coordinator
 from dnslb.election.failover_space import FailoverSpaceKeeper
 from dnslb.election.interfaces import DaemonServices
-from dnslb.election.singleton import STATE_FILE_NAME, SingletonElector, StateFileStore
-from dnslb.election.state_directory import StateDirectory
+from dnslb.election.singleton import SingletonElector, StateFileStore
+from dnslb.election.state_directory import STATE_FILE_NAME, StateDirectory
 from dnslb.election.state_directory_monitor import (
     DirectoryGuardedElector,
     StateDirectoryMonitor,

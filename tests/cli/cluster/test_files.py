@@ -14,8 +14,8 @@ from dnslb.cli.cluster.config_files import edit_text
 from dnslb.cli.cluster.host_config import SharedConfig
 from dnslb.config.load import load_config
 from dnslb.daemon.coordinators.carried_overrides import HANDOVER_FILE_NAME, Handover
-from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
-from dnslb.election.state_directory import StateDirectory
+from dnslb.election.singleton import StateFileStore
+from dnslb.election.state_directory import STATE_FILE_NAME, StateDirectory
 from dnslb.errors import DnslbError
 from dnslb.model.election.lease import FencingToken
 from dnslb.model.operator_commands import Override

@@ -9,7 +9,8 @@ import pytest
 import trio
 
 from dnslb.daemon.coordinators.carried_overrides import HANDOVER_FILE_NAME, Handover
-from dnslb.election.singleton import STATE_FILE_NAME, StateFileStore
+from dnslb.election.singleton import StateFileStore
+from dnslb.election.state_directory import STATE_FILE_NAME
 from dnslb.model.election.lease import FencingToken
 from dnslb.model.operator_commands import OperatorState, Override, Pause
 from dnslb.model.state.replaced_instances import ReplacedInstance

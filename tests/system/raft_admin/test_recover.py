@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from dnslb.election import state_codec
-from dnslb.election.singleton import STATE_FILE_NAME
+from dnslb.election.state_directory import STATE_FILE_NAME
 from dnslb.model.election.lease import FencingToken
 from dnslb.providers.common import marker
 from tests.system import daemons
