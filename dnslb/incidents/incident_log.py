@@ -51,6 +51,9 @@ These alerts also stay in one incident:
 
 Once an outage has ended, a blocked failover opens its own incident. Alerts that the status only
 counts (``more``) still join the incidents of their own causes.
+
+An alert that summarizes others, such as `zone-errors`, can span several incidents, and outlast one
+of them.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -10,6 +10,9 @@ example because dnslb keeps restarting.
 
 If the receiver has nothing else to be sent while its page is held back, the minute before a
 `notify-failed` warning begins again when the retries resume.
+
+After a lost uplink, a retry can reach the receiver before dnslb has seen the recovery. That message
+is still a page.
 """
 
 from dataclasses import replace

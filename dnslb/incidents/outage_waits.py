@@ -11,6 +11,9 @@ neither a restart nor a leader change renews it.
 
 An outage of unknown length that is already in progress at startup gets the wait only if the
 instance's files have outlasted an earlier process, and are writable.
+
+A new pod without a volume treats a name's next outage as its first. So does a member that was
+stopped during the earlier outage.
 """
 
 from collections.abc import Callable, Mapping

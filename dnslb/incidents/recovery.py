@@ -6,6 +6,10 @@ alert is gone (`resolution.py`).
 
 A new process or leader has `STARTUP_GRACE_S` to detect the alerts of the open incidents again. The
 time therefore does not run in its first minute either.
+
+Some alerts take longer to detect again, and keep their incident open meanwhile.
+`delegated-elsewhere`, `signatures-ended`, `dead-hint` and `password-expiry` stay until a check
+rules them out. They use `Alerts.in_open_incidents` for that.
 """
 
 from collections.abc import Callable, Mapping

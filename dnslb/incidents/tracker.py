@@ -37,7 +37,8 @@ All instances give a leaderless or stand-in incident the same id, so that a page
 
 A new leader continues the stored incidents, and sends only what was not delivered. Followers send
 copies of a stored page that the leader cannot deliver (`follower_pages.py`). A replica that stops
-for good resolves some of its own; see `IncidentTracker.orphaned_incidents`.
+for good resolves some of its own; see `IncidentTracker.orphaned_incidents`. Those are the incidents
+about itself, apart from one for `kubernetes`, `lease-state` or `lease-stuck` that is still firing.
 """
 
 from collections.abc import Callable, Iterable, Iterator

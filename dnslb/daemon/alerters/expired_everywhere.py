@@ -3,6 +3,9 @@
 An unverified check fails on an expired certificate only while another server has a current one
 (`dnslb.sources.prober.scheduling.peers`). Without such a server, nothing fails over, so the
 operator is paged.
+
+The alert is only a warning if the certificate expired over `ACCEPTED_AFTER_S` ago, if the name is
+proxied, or if HTTP serves its own page.
 """
 
 from collections.abc import Collection, Iterator

@@ -6,6 +6,8 @@ so an address is seldom voted down, and `dnslb.decide.health.recurrence` sees to
 
 The evidence is the built-in agent's. An instance without one needs a majority of the agents that
 can count, because a proxy or a rate limit may return 5xx to one agent alone.
+
+Agents that report in the Go programs' format cannot count.
 """
 
 from collections import Counter

@@ -1,4 +1,8 @@
-"""Raises alerts for HTTP checks that pass without reaching the application."""
+"""Raises alerts for HTTP checks that pass without reaching the application.
+
+Nothing is reported if another HTTP check of the same website and server shows no such sign, or
+while the check of ``options-path`` fails. Members do not relay the signs to each other.
+"""
 
 from collections.abc import Callable, Collection, Mapping
 

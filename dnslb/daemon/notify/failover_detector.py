@@ -13,6 +13,8 @@ a new leader continues it, but only the leader reports. The ends of drains also 
 If a member takes over within a minute after the message about an ended drain was due, it sends that
 message, possibly for the second time. Nothing else is stored, so after a restart an earlier failure
 gets a recovery message only if the recovery changes DNS.
+
+A drained address that returns within `GRACE_S` is reported only if it had failed before the drain.
 """
 
 from collections.abc import Iterator, Mapping

@@ -3,6 +3,10 @@
 A drain is validated twice by the ordinary rules: when it is scheduled, and when it is due. The
 first time, ``--yes`` confirms the names that need it. The second time, any other name that needs
 it refuses the drain, because nobody has accepted that risk.
+
+The start is also refused if the argument matches nothing. If the server already has a drain with
+the same reason, the later expiry applies. A drain that is due, but has not started, is cancelled by
+a plain ``clear``, and replaced by a ``drain`` with the same reason.
 """
 
 import math

@@ -3,6 +3,10 @@
 A file does not say that it renames a server. dnslb assumes so if a name has vanished, and another
 server has only addresses that the record has covered. A server that merely takes over an address,
 and has others of its own, must not be drained as a whole.
+
+After a rename, ``drain`` and ``clear`` accept both names until another server takes the old one. A
+new name with new addresses is a replacement. A reload warns about that, but a restart does not. In
+both cases, the status shows that the drain of a removed address matches nothing.
 """
 
 from collections.abc import Iterable, Mapping

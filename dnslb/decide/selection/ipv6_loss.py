@@ -9,6 +9,14 @@ report that its passes are `UNCOMPARED` with the failures over IPv6.
 
 Every member times this. A new process counts from the start of the guarantee's stored deadline, or
 begins again if there is none.
+
+During a failback, the A record can therefore move first, and both priorities can get clients. dnslb
+pages if it cannot get the proof. The record is deleted without that wait in these cases:
+
+- Its addresses are drained, forced down or removed from the configuration.
+- Its addresses keep failing, while a published IPv4 address keeps passing.
+- All endpoints are down, and ``when-all-down`` is "none".
+- The name moves to a standby or fallback that has only IPv4, however briefly.
 """
 
 import math

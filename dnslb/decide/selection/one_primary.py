@@ -21,6 +21,9 @@ Nodes of a Redis Cluster, and servers that refuse ``INFO``, take no part.
 
 Only ``when-all-down = "all"`` publishes a superseded address. These addresses are stored with the
 record, so a restart forgets them while ``when-all-down = "none"`` has deleted that.
+
+Two primaries are both published if the operator forces the other one up, or if both are already in
+DNS and neither was promoted. That pages at once.
 """
 
 import math

@@ -6,6 +6,10 @@ returns with them only if it has been in DNS before, since nothing else shows th
 
 An up vote keeps it from leaving, and a down vote keeps it from returning. dnslb stores these
 addresses until their own checks have a majority. `unpaired_ipv6.py` covers unnamed servers.
+
+``clear --wait`` judges such an address by the checks of its server's IPv4 address. One `unknown`
+warning covers all names. It applies only to addresses that have passed since the last restart, or
+whose check is auto-detected.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence

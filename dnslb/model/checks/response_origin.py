@@ -3,6 +3,15 @@
 A check that is answered by a cache, a static file or the proxy itself stays healthy when the
 application fails. Only positive evidence counts: nginx's cache shows no sign by default, and the
 ``Server`` header alone proves nothing. Header names are in lower case throughout.
+
+These are the signs:
+
+- A cache sends an ``Age`` above 0, or reports a hit in a header such as ``X-Cache`` or
+  ``X-Varnish``. It may also mark the response as stale. With nginx's
+  ``proxy_cache_background_update``, a rarely requested URL is stale even if the application is up.
+- A static file has an ``ETag`` that nginx, Apache or Caddy derived from its modification time.
+- The proxy returns the default page of nginx, Apache or HAProxy, or Caddy's empty response. A
+  redirect to an absolute URL may come from a login gateway.
 """
 
 import re

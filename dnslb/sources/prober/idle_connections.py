@@ -13,6 +13,11 @@ its clients to disconnect:
   listening (`checks.md` 4.11).
 - If the retry succeeds, or the server keeps closing idle connections, none is kept for a back-off
   period.
+
+The test for spare capacity is skipped for HTTPS, and cannot show that Apache is short of workers.
+No connection is kept after a response with ``Connection: close``, or after one of more than 32 KiB.
+An idle connection delays a server's graceful shutdown at most until the next check. At most
+`CONNS_MAX` are kept.
 """
 
 import contextlib

@@ -6,6 +6,8 @@ failures get the cause ``moved``, on which `dnslb.decide.moved_redirect` acts.
 
 The target has moved if it shares no address with the name's configured addresses, nor with those to
 which the name itself resolves. A lookup that fails, or returns no address, proves nothing.
+
+The lookup uses the resolvers in ``/etc/resolv.conf``.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Mapping

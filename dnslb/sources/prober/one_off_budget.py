@@ -16,6 +16,9 @@ step, which one admitted request settles for all that were rejected before it.
 If the address has rejected several requests and admitted none, an earlier command may have caused a
 ban. That ban is *presumed*, and the repeat follows `QUIET_S`. `limiter_rules.py` says which
 status is then the websites' own.
+
+With a limiter, ``init`` can take several minutes for ten names. ``check`` skips the websites that
+it does not reach within its time limit. Both warn about the limiter.
 """
 
 import math

@@ -1,4 +1,11 @@
-"""Sends the requests of ``dnslb init`` and ``check`` that a server may refuse, without a ban."""
+"""Sends the requests of ``dnslb init`` and ``check`` that a server may refuse, without a ban.
+
+Commands store no refusals, so each run can provoke one more on an address in these cases:
+
+- ``init`` guesses health paths, or sends an unrelated host name to recognize a default page.
+- ``check`` repeats a failed check with another host name.
+- The server has begun to refuse the changing query since the agent last ran.
+"""
 
 from collections import defaultdict
 from collections.abc import Awaitable, Callable

@@ -13,6 +13,9 @@ agent. It also covers the trial of the published name (`host_trials.py`).
 and stop at the first refusal. The search of ``check`` for a host name that works stops there too
 (`one_off_trials.py`). The prober of ``dnslb plan``, which ``init`` also runs, makes no trials,
 because the next command would not know of a refusal.
+
+Each agent counts by itself, also if several share a source address. Two overlapping checks can both
+be refused, so a jail that bans at the second refusal must exempt the agents.
 """
 
 import math

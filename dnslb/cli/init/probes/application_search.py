@@ -15,6 +15,11 @@ forwards or that the page's scripts use. It avoids words such as ``logout`` or `
 It does not look for a way past a cache. ``init`` writes no ``path`` for ``/``, so that the check
 keeps its changing query, and it warns if a cache may store another path or a URL. If a rate limit
 returns 503, it writes ``rise = 1`` and ``hold = false``, so that no check directly follows another.
+
+From another machine than the web server, the search misses separate upstreams, an ``error_page``
+that turns a 502 into a success, and a cache that ignores the query. It takes a login gateway for
+the application if that redirects within the website and shows no sign of single sign-on, or if the
+operator gives the gateway's own health path.
 """
 
 from collections.abc import Sequence

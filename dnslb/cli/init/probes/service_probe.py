@@ -3,6 +3,9 @@
 The port only decides what is tried first. In order of preference, the check waits for a greeting,
 sends a request of a known protocol, sends any line that gets a response, sends FIN, or only
 connects. The first three also work inside TLS, and pass through a proxy to the service behind it.
+
+A server that sends no greeting gets about ten short requests. A name without a website is probed on
+port 25 if an MX record points to it, and otherwise on an open well-known port.
 """
 
 import re

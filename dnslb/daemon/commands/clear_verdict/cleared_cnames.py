@@ -3,6 +3,9 @@
 If the server is still down, the command keeps the drain and repeats the check until a second before
 ``--timeout``. It does not wait in a name with ``enough`` or ``role``, where the server may be a
 replica.
+
+If a CNAME fails after the drain has ended, the server stays in DNS, and the reply tells the
+operator to drain it again.
 """
 
 from collections.abc import Collection, Iterator

@@ -1,6 +1,12 @@
 """Passes what a single instance knew about resolver caches to the cluster's ``drain --wait``.
 
 `dnslb.daemon.coordinators.carried_caches` collects it. No I/O.
+
+The wait can still miss an address in these cases:
+
+- The member on that instance's host has not reached a leader yet.
+- The instance had withdrawn the address from a name that no longer lists its server.
+- The name no longer lists the address, and the instance had over 1,000 recent withdrawals.
 """
 
 from collections.abc import Iterable

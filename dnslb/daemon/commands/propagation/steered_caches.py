@@ -1,6 +1,9 @@
 """Extends ``drain --wait`` from a pool to the steered names that return its addresses. No I/O.
 
 Such a record has a TTL of its own. That of a CNAME to the pool does not matter.
+
+The wait also covers the TTL of records that ``dnslb steer apply`` has replaced, plus a minute. It
+cannot do so for a Route 53 alias, because dnslb cannot read the TTL of the alias's target.
 """
 
 from collections.abc import Iterable, Iterator, Mapping

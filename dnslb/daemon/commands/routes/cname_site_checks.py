@@ -6,6 +6,9 @@ between servers fails a command.
 
 The checks follow any chain of CNAMEs, and have `_ROUND_S` in total. ``clear --wait`` extends that
 to 1.5 times the longest check timeout, or to a quarter of its remaining time, whichever is longest.
+
+Standby targets are skipped, and so are checks whose URL has another host than the target. If a
+check passes nowhere, or has no result in time, the reply names the CNAME, and the command succeeds.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Mapping, Sequence

@@ -1,6 +1,15 @@
 """Finds the records that lead clients to a drained machine, although the drain selects others.
 
 No I/O. `AddressOwners`, `CnameTargets` and `CnameSiteChecks` supply what the status lacks.
+
+Besides CNAMEs, these addresses may lead to the same machine:
+
+- the server's other addresses in ``[servers]``, even in a fallback or a released name;
+- addresses that have been removed from the server;
+- addresses that belong to no server, and had left the selected names before the wait began.
+
+Without ``[servers]``, IPv4 and IPv6 addresses cannot be paired. If a name has drained addresses of
+both families at one priority, each therefore waits for those of the other family.
 """
 
 from collections.abc import Collection, Iterable, Mapping

@@ -2,6 +2,9 @@
 
 This is the only place that decides it. The views show the first objection, and ``drain --wait``
 ends when only those remain that it accepts.
+
+An objection can return, after a new query, another change in the zone, or a clear of another
+server.
 """
 
 import math

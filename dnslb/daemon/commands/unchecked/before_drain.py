@@ -5,6 +5,8 @@ have been moved to a broken one. The wait comes before the drain is submitted, s
 been acknowledged is never delayed.
 
 The delay takes at most half of the time by which ``--timeout`` exceeds the TTL.
+
+A drain without ``--wait``, with ``--yes`` or with several arguments applies at once.
 """
 
 import trio

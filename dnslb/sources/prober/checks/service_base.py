@@ -6,6 +6,10 @@ connection, and the result has a reason of the kind ``connect-only``.
 
 Any reply in that protocol counts at once. Each check lists the errors that mean "cannot serve",
 which fail it, and those that only refuse the login. Other errors pass with a notice.
+
+A TLS scheme such as ``imaps`` first requires a handshake, with the name for SNI and no ALPN. The
+server may demand a client certificate, so a TLS alert passes with a notice until a server of the
+name has replied.
 """
 
 import math

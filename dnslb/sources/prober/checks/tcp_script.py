@@ -1,4 +1,7 @@
-"""Runs ``send`` and ``expect-text``, and the ``tcp`` check that has those or ``proxy-protocol``."""
+"""Runs ``send`` and ``expect-text``, and the ``tcp`` check that has those or ``proxy-protocol``.
+
+The check logs out after an SMTP, FTP, POP3 or IMAP greeting, and after an anonymous MQTT CONNECT.
+"""
 
 import contextlib
 import socket

@@ -3,6 +3,9 @@
 An endpoint that has never been healthy is often just checked with the wrong protocol, path or Host
 header. A setting is suggested only after a trial request has succeeded with it. Diagnosis runs once
 per failure, in the background.
+
+It tries the path ``/``, another Host header, the other protocol and a PROXY header, at most once
+each.
 """
 
 import contextlib

@@ -10,6 +10,8 @@ handshake, and only a successful login resets that count. So this check never ab
   Meanwhile it tests the port with a half-open connection, which the server never sees.
 - A check that times out leaves its connection to the next one. New connections would pile up in the
   backlog of a hung server, and all be counted when it resumes.
+
+The check is tested with MariaDB 10.11, also with Galera 4.
 """
 
 import contextlib

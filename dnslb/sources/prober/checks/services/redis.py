@@ -1,4 +1,8 @@
-"""The ``redis`` check, which logs in if it can, sends PING, and may query the replication role."""
+"""The ``redis`` check, which logs in if it can, sends PING, and may query the replication role.
+
+A check with ``role`` has no vote until a server of the name has replied in the protocol. A server
+counts as a replica only once it has synchronized since it started.
+"""
 
 import re
 from collections.abc import Mapping

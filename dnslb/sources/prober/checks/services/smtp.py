@@ -8,6 +8,10 @@ one client never fails it.
 
 On the submission port, the check also tries STARTTLS that is only offered, because mail programs
 insist on it. A failure passes as `BrokenTlsPass`, which `PeerComparison` compares.
+
+The check waits at least 10 s for the greeting. Postfix defers ``MAIL FROM`` while its mail filter
+or login service is down; `_CLIENT_LIMIT_RE` lists the deferrals that pass. ``dnslb check`` shows
+such an error, but passes a server that is not known to have accepted the sender before.
 """
 
 import re

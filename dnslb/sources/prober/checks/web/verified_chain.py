@@ -1,4 +1,8 @@
-"""Reads the validity periods of the certificates with which a server was verified."""
+"""Reads the validity periods of the certificates with which a server was verified.
+
+Any certificate of that chain can cause the warning about an expiry. Without verification, only the
+server's own certificate counts.
+"""
 
 import ssl
 from functools import lru_cache

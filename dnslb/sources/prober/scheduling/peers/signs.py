@@ -2,6 +2,9 @@
 
 No sign is a failure by itself, because it may be normal for a name: its clients may not verify
 certificates, or its website may be static. `comparison` decides that.
+
+An expired certificate of an unverified https check counts only if it covers the name. The stock 404
+pages are those of nginx, Apache, HAProxy and Traefik, which appear after a lost route.
 """
 
 import math
