@@ -348,6 +348,8 @@ def subject_hint(key: str, table: Mapping[str, object]) -> str:
 def find_endpoint_settings(lb_table: Mapping[str, object]) -> Iterator[tuple[str, str]]:
     """Yield each key of a load balancer that only its endpoints can express, with its error."""
     for key, value in lb_table.items():
+        if key == "endpoints":
+            continue
         if key in ("record", "type") and value in ("A", "AAAA", "a", "aaaa"):
             yield key, record_type_advice(_example_host(lb_table), str(value).upper())
         elif _asks_for_cname(key, value):

@@ -43,7 +43,12 @@ from dnslb.config.tables.table_keys import (
 from dnslb.errors import InvalidValue
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy, address_of, rtype_of
 from dnslb.model.checks.exec_check import EXEC
-from dnslb.model.checks.http_options import ClientCertificate, HttpOptions, SourcedValue
+from dnslb.model.checks.http_options import (
+    DEFAULT_HTTP_OPTIONS,
+    ClientCertificate,
+    HttpOptions,
+    SourcedValue,
+)
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, TCP_PROTOCOLS, ProxyVersion
 from dnslb.model.checks.service_protocols import (
     SCRIPTABLE_SERVICES,
@@ -183,17 +188,17 @@ class LbOptions:
         """Return the values of the keys common to all checks, and of these groups of keys."""
         return cast("MonitorFields", self.fields(CheckKeys, *groups))
 
-    def build_policy(self) -> Policy:
-        """Build the load balancer's policy, or raise `InvalidValue`."""
-        settings = self.fields(PolicyKeys)
-        fallback: tuple[str, ...] = settings.pop("fallback", ())
-        return Policy(
-            **settings,
-            fallback=tuple(host for host in fallback if address_of(host, rtype_of(host))),
-            fallback_names=tuple(host for host in fallback if not address_of(host, rtype_of(host))),
-            returns_at_once=PolicyKeys.up_after_s not in self.values,
-            keeps_ttl="ttl" not in settings,
-        )
+
+def _build_policy(options: LbOptions) -> Policy:
+    settings = options.fields(PolicyKeys)
+    fallback: tuple[str, ...] = settings.pop("fallback", ())
+    return Policy(
+        **settings,
+        fallback=tuple(host for host in fallback if address_of(host, rtype_of(host))),
+        fallback_names=tuple(host for host in fallback if not address_of(host, rtype_of(host))),
+        returns_at_once=PolicyKeys.up_after_s not in options.values,
+        keeps_ttl="ttl" not in settings,
+    )
 
 
 @dataclass(slots=True, repr=False)
@@ -206,6 +211,7 @@ class OptionReader:
     """The keys to suggest for a misspelt one."""
     _parse_cache: dict[object, object] = field(default_factory=dict)
     _certificate_cache: dict[object, ClientCertificate | None] = field(default_factory=dict)
+    _policy_cache: dict[object, Policy] = field(default_factory=dict)
     _lb_name_by_secret: dict[str, str] = field(default_factory=dict)
 
     def read(self, name: str, table: Mapping[str, object], origin: Origin) -> LbOptions:
@@ -230,6 +236,15 @@ class OptionReader:
                 self._assign_login(options, name, table)
         return options
 
+    def build_policy(self, options: LbOptions) -> Policy:
+        """Return the policy that all names with these options share, or raise `InvalidValue`."""
+        # The key includes the types, because a count of 1 is not a share of 1.0.
+        settings = options.fields(PolicyKeys)
+        key = (*settings.items(), *map(type, settings.values()))
+        if key not in self._policy_cache:
+            self._policy_cache[key] = _build_policy(options)
+        return self._policy_cache[key]
+
     def build_monitor_options(self, options: LbOptions) -> MonitorOptions:
         """Return the options for each type of health check, or raise `InvalidValue`."""
         cert = options.get(ClientCertificateKeys.client_crt)
@@ -237,7 +252,9 @@ class OptionReader:
         if (cert, key_path) not in self._certificate_cache:
             self._certificate_cache[cert, key_path] = read_client_certificate(cert, key_path)
         certificate = self._certificate_cache[cert, key_path]
-        http_options = HttpOptions(**options.fields(RequestKeys), client_certificate=certificate)
+        http_options = DEFAULT_HTTP_OPTIONS
+        if (request_fields := options.fields(RequestKeys)) or certificate is not None:
+            http_options = HttpOptions(**request_fields, client_certificate=certificate)
         return MonitorOptions(
             common=options.monitor_fields(),
             http={**options.monitor_fields(HttpCheckKeys, ProxyProtocolKeys), "http": http_options},
@@ -326,6 +343,8 @@ class OptionReader:
         self, lb: LoadBalancer, table: Mapping[str, object], origin: Origin
     ) -> None:
         """Report the keys that apply to none of the load balancer's checks."""
+        if LB_KEYS.keys().isdisjoint(table):
+            return
         check_kinds = {e.monitor.scheme for e in lb.configured_endpoints}
         # For each group of keys: the checks that it applies to, and the end of the warning.
         http_requirement = check_kinds & HTTP_PROTOCOLS, " without an HTTP check"

@@ -349,6 +349,17 @@ def test_min_published_is_a_number_or_a_share(loader: ConfigLoader) -> None:
     assert repr(load_min_published('min-published = "100%"')) == "1.0"
 
 
+def test_names_share_a_policy_only_if_their_options_are_the_same(loader: ConfigLoader) -> None:
+    values_by_label = {"a": "1", "b": '"100%"', "c": "1"}
+    tables = (
+        f'[lb."{label}.example.org"]\nendpoints = ["192.0.2.1"]\nmin-published = {value}\n'
+        for label, value in values_by_label.items()
+    )
+    first, second, third = (lb.policy for lb in loader.load("".join(tables)).loadbalancers)
+    assert first is third
+    assert (first.min_share, second.min_share) == (None, 1.0)
+
+
 @pytest.mark.parametrize(
     ("endpoint_toml", "message"),
     [
