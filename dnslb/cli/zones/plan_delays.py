@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, fields, replace
+from functools import cache
 
 from dnslb.config.config import Config
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
@@ -33,7 +34,8 @@ def without_delays(config: Config) -> Config:
 
 
 def _undelayed_lbs(lbs: Iterable[LoadBalancer]) -> tuple[LoadBalancer, ...]:
-    return tuple(replace(lb, policy=_undelayed_policy(lb.policy)) for lb in lbs)
+    shared_undelayed_policy = cache(_undelayed_policy)
+    return tuple(replace(lb, policy=shared_undelayed_policy(lb.policy)) for lb in lbs)
 
 
 def _undelayed_policy(policy: Policy) -> Policy:
