@@ -156,9 +156,13 @@ class ZoneFileLocator:
 
     def _candidate_files(self, zone: str) -> list[str]:
         default_name, *other_names = _file_names(zone)
-        if _exists(self._directory / default_name):
+        if self._has_file(default_name):
             return [default_name]
-        return [name for name in other_names if _exists(self._directory / name)]
+        return list(filter(self._has_file, other_names))
+
+    def _has_file(self, file_name: str) -> bool:
+        # This runs several times for each name, and building a `Path` costs more than the lookup.
+        return _exists(os.path.join(self._directory, file_name))
 
     def _remember_file(self, zone: str, file_names: Sequence[str]) -> bool:
         if len(file_names) > 1:
@@ -380,7 +384,7 @@ def _snapshot(path: Path, real_path: Path, file_stat: os.stat_result, data: byte
     return FileSnapshot(path, real_path, _to_signature(file_stat), digest, file_stat.st_mtime)
 
 
-def _exists(path: Path) -> bool:
+def _exists(path: Path | str) -> bool:
     """Return whether ``path`` exists, even as a broken link. Unexpected errors are raised."""
     try:
         os.lstat(path)
