@@ -31,6 +31,8 @@ from dnslb.providers import features
 from dnslb.providers.common.call_order import BUDGET_POLL_S, JobRank
 
 type Level = Literal["ok", "info", "warning", "error"]
+type _ZoneResult = str | ProviderError | None
+"""A name's zone, or why it could not be looked up; None if the provider has none."""
 CLOCK_SKEW_S_MAX = 2.0
 """The tolerated clock skew. HTTP and TSIG timestamps have a resolution of one second."""
 UNFOLDED_ZONES_MAX = 5
@@ -159,12 +161,36 @@ class ReadOnlyProviderCheck:
                 except ProviderError:
                     return  # The zone's check repeats the read, and reports the error.
 
-    async def _find_zone(self, name: str) -> str | None:
+    async def _find_zones(self, names: list[str]) -> dict[str, _ZoneResult]:
+        """Return the result for each name, in their order.
+
+        Zone files batch concurrent lookups. An API gets one at a time, to spare its rate limit.
+        """
+        bundle = self._provider_bundle
+        has_files = isinstance(bundle.raw_provider, features.ZoneFiles)
+        results_by_name: dict[str, _ZoneResult] = dict.fromkeys(names)
+        pending_names = iter(names)
+
+        async def look_up_pending() -> None:
+            for name in pending_names:
+                results_by_name[name] = await self._find_zone(name)
+
+        if has_files:
+            async with trio.open_nursery() as nursery:
+                for _ in range(bundle.zone_lookup_concurrency):
+                    nursery.start_soon(look_up_pending)
+        else:
+            await look_up_pending()
+        return results_by_name
+
+    async def _find_zone(self, name: str) -> _ZoneResult:
         while True:
             try:
                 return await self._provider.find_zone(name)
             except CallDeferred:
                 await self._pause_for_rate_limit()
+            except ProviderError as error:
+                return error
 
     async def _pause_for_rate_limit(self) -> None:
         if not self._has_waited:
@@ -197,13 +223,10 @@ class ReadOnlyProviderCheck:
         """
         names_by_zone: dict[str, list[str]] = {}
         by_problem: dict[str, list[str]] = {}
-        for name in names or [_PLACEHOLDER_NAME]:
-            try:
-                zone = await self._find_zone(name)
-            except ProviderError as error:
-                by_problem.setdefault(str(error), []).append(name)
-                continue
-            if zone is None:
+        for name, zone in (await self._find_zones(names or [_PLACEHOLDER_NAME])).items():
+            if isinstance(zone, ProviderError):
+                by_problem.setdefault(str(zone), []).append(name)
+            elif zone is None:
                 by_problem.setdefault(_NO_ZONE_MSG, []).append(name)
             else:
                 names_by_zone.setdefault(zone, []).append(name)
