@@ -290,6 +290,7 @@ CLASSES: dict[str, tuple[Callable[[Subject], object], dict[str, object]]] = {
             "policy": Policy(min_published=2),
             "sources": (SOURCE,),
             "missing": (SOURCE,),
+            "late_sources": ((SOURCE.place, 0),),
             "cordoned": ((A, "node1"),),
             "removed": (make_endpoint(f"http://{A}:80/"),),
             "role": "primary",
