@@ -56,6 +56,10 @@ class AlertGroup:
     """The names whose failover it has reported as blocked, because all their health was unknown."""
     notified_names: set[str] = field(default_factory=set)
     """The names of the alerts that it had when it paged, unlike those that joined silently."""
+    replaced_keys: AbstractSet[AlertKey] = frozenset()
+    """Its warnings that now fire only for other addresses than `Incident.addresses`."""
+    last_true_wall: float = 0.0
+    """If it has such addresses, when one of its alerts was last neither gone nor replaced."""
     may_have_shared_id: bool = True
     """Whether its id may derive from its kind, which then must not change."""
     parts: MatchedParts = field(init=False)

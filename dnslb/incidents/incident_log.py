@@ -7,7 +7,8 @@
    sent while a critical alert covers it.
 3. It leaves when it is known to have been gone for long enough (`dnslb.incidents.recovery`). An
    incident without alerts of its own severity has resolved, and releases any warnings. A name that
-   recovers and fails again leaves too, unless the outage flaps (`dnslb.incidents.relapses`).
+   recovers and fails again leaves too, unless the outage flaps (`dnslb.incidents.relapses`). So
+   does a warning that now fires only for other servers (`dnslb.incidents.replaced_failures`).
 4. Further failed servers of its names join an incident after the hold-down. It is sent again, with
    the same id, once for each of the changes that are listed below.
 5. A name leaves its incident as soon as its maintenance starts. If it is still down at the end, it
@@ -80,6 +81,12 @@ from dnslb.incidents.notification import Notification
 from dnslb.incidents.problems import SERVER_EVIDENCE, Problem, digest, fires
 from dnslb.incidents.receipts import SOLE_RECIPIENT, Receipts, Recipient
 from dnslb.incidents.recovery import RESOLVE_S, STARTUP_GRACE_S, IsUnknown, RecoveryTimers
+from dnslb.incidents.replaced_failures import (
+    FAILED_SERVER_WARNINGS,
+    add_addresses,
+    follow_addresses,
+    warned_addresses,
+)
 from dnslb.incidents.resolution import has_recovered_for_now
 from dnslb.incidents.website_results import NO_RESULTS, WebsiteResults
 from dnslb.model.current_time import Now
@@ -90,7 +97,6 @@ STORED_ALERTS_MAX = 1000
 """How many alerts of an incident are stored. The next leader regroups the others."""
 _STORED_EVIDENCE_MAX = 16
 _ENDED_BY_MAINTENANCE = (*CAPPED_KINDS, Kind.HELD_WITHDRAWAL)
-_FAILED_SERVER_WARNINGS = (Kind.DEGRADED, Kind.FAMILY_DOWN, Kind.POSSIBLY_DOWN)
 
 
 class IncidentLog:
@@ -140,9 +146,13 @@ class IncidentLog:
         self._problems = problems
         self._results = results
         self._has_seen_alerts = True
+
+        def may_be_true(key: AlertKey, addresses: frozenset[str]) -> object:
+            return is_unknown(key, addresses, self._is_consequence(key))
+
         self._timers.update(
             {key: p for key, p in problems.items() if not self._has_subsided(key, p.severity)},
-            lambda key, addresses: is_unknown(key, addresses, self._is_consequence(key)),
+            may_be_true,
             now.mono,
         )
         for key in [key for key in self._group_by_key if self._timers[key].has_recovered]:
@@ -154,6 +164,7 @@ class IncidentLog:
                 for key in list(group.members):
                     del self._group_by_key.pop(key).members[key]
             self._follow_failing_servers(group, now)
+            follow_addresses(group, problems, self._timers, may_be_true, now)
         keys = (key for key, p in problems.items() if not (p.is_hidden or is_ignored(key)))
         unsent_before = {group: group.incident.unsent for group in self._groups.values()}
         self._open_due_incidents(self._join_causes(keys, now), now)
@@ -298,6 +309,7 @@ class IncidentLog:
     ) -> None:
         problem = self._problems[key]
         self._move(key, problem.severity, group)
+        add_addresses(group, problem)
         if problem.recurs_since_wall is not None:
             group.spread_mono = now.mono
         if adds_evidence:
@@ -319,6 +331,8 @@ class IncidentLog:
         for key in keys:
             problem = self._problems[key]
             group = self._group_by_key.get(key)
+            if group is not None and key in group.replaced_keys:
+                group = None
             if group is not None and group.members[key] in ("critical", problem.severity):
                 continue
             if (continued := self._continued_incident(key, problem, now)) is not None:
@@ -331,7 +345,8 @@ class IncidentLog:
             elif group is None or group.incident.severity == "critical":
                 # A page's first name that is down must be notified; see `_extend_page`.
                 excluded = milder_pages if _is_name_down(problem) else ()
-                groups = [g for g in intakes if g not in excluded and intakes[g].admits(problem)]
+                candidates = (g for g in intakes if not (g in excluded or key in g.replaced_keys))
+                groups = [g for g in candidates if intakes[g].admits(problem)]
                 group = self._group_with_evidence(key, problem, groups)
                 if group is None:  # A restored incident has no evidence of its servers.
                     group = next((g for g in groups if intakes[g].was_announced(problem)), None)
@@ -454,6 +469,7 @@ class IncidentLog:
             unsent=1 + (group.incident.unsent if group else 0),
             affects_clients=_is_harmful(problems) or bool(old and old.affects_clients is True),
             has_worsened=bool(old and old.has_worsened),
+            addresses=UNSET if old else warned_addresses(problems),
         )
         group = self._groups[incident_id] = group or AlertGroup(incident)
         group.incident = incident
@@ -480,7 +496,7 @@ class IncidentLog:
         critical = self._firing(keys)
         evidence = {item for problem in critical for item in problem.evidence}
         covered = {key for key, problem in self._problems.items() if problem.root in keys}
-        covered.update(AlertKey(kind, p.name) for p in critical for kind in _FAILED_SERVER_WARNINGS)
+        covered.update(AlertKey(kind, p.name) for p in critical for kind in FAILED_SERVER_WARNINGS)
         for group in self._groups.values():
             if group.incident.severity == "warning" and not covered.isdisjoint(group.members):
                 others = self._firing(group.members.keys() - covered - _site_warnings(critical))
@@ -690,6 +706,8 @@ class IncidentLog:
 
     def _ended_wall(self, group: AlertGroup, now: Now) -> float:
         """Return when the last of an incident's alerts ended; 0 if one may still be true."""
+        if group.replaced_keys and group.last_true_wall and not group.members:
+            return group.last_true_wall
         timers = [self._timers[key] for key in group.decisive_keys]
         if not all(timer.has_ended(now.mono) for timer in timers):
             return 0.0
