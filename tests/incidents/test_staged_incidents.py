@@ -301,6 +301,21 @@ def test_unknown_health_continues_the_page_about_a_refused_withdrawal():
     assert ("failover-blocked", WWW, "critical") in incident.problems
 
 
+def test_page_about_a_failing_provider_outlasts_a_brief_recovery_of_the_server():
+    notifier = NotifyingController(make_balancer(WWW, A, B), make_balancer(API, IP_C, IP_D))
+    notifier.sim.refuse_writes(Failure("refused", "HTTP 403"))
+    notifier.sim.vote_all({A: "down", IP_C: "down"})
+    assert notifier.collect_incidents(70) == ["firing zone error (example.org)"]
+    notifier.sim.vote_all({A: "up"})
+    assert notifier.collect_incidents(2) == []
+    notifier.sim.refuse_writes(Failure("temporary", "connection refused"))
+    notifier.sim.vote_all({A: "down"})
+    assert notifier.collect_incidents(90) == []
+    (incident,) = notifier.log.incidents
+    assert ("failover-blocked", WWW, "critical") in incident.problems
+    assert not incident.ended_wall
+
+
 def test_unknown_health_continues_an_outage_despite_a_failed_write():
     notifier = NotifyingController(make_balancer(WWW, A, B, when_all_down="none"))
     notifier.sim.refuse_writes(Failure("temporary", "HTTP 500"))
