@@ -23,7 +23,7 @@ from http import HTTPStatus
 from typing import Protocol
 
 REFUSAL_GAP_S = 660.0
-REFUSAL_STATUSES = frozenset({401, 403, 405})
+REFUSAL_STATUSES = frozenset({400, 401, 403, 405})
 
 
 def is_refusal(status: int, *, plain_status: int = 0, is_guessed_path: bool = False) -> bool:

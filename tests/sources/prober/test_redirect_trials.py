@@ -203,7 +203,9 @@ def test_short_ban_does_not_end_a_failure_behind_the_redirect(status):
     assert sim.run(100, 502).ever_voted() == {DOWN}
 
 
-@pytest.mark.parametrize(("refusal", "has_followed"), [(403, False), (405, False), (405, True)])
+@pytest.mark.parametrize(
+    ("refusal", "has_followed"), [(400, False), (403, False), (405, False), (405, True)]
+)
 def test_address_that_refuses_www_gets_one_trial_in_eleven_minutes(refusal, has_followed):
     sim = RedirectSim(200 if has_followed else refusal, name_count=30).settled()
     sim.run(60, a=refusal, b=refusal).run(2100)

@@ -16,7 +16,8 @@ A, B = "192.0.2.1", "192.0.2.2"
         (403, 403, True, False),
         (404, 200, False, False),
         (404, 404, True, True),
-        (400, 200, True, False),
+        (400, 200, False, True),
+        (410, 200, True, False),
         (502, 200, True, False),
     ],
 )

@@ -161,7 +161,7 @@ def test_cached_page_does_not_end_the_failure_after_a_restart():
     assert "plain" not in sim.kinds
 
 
-@pytest.mark.parametrize("response", [400, 404, 500, HANG, CLOSED])
+@pytest.mark.parametrize("response", [404, 500, HANG, CLOSED])
 def test_website_that_rejects_the_query_stays_up_and_gets_it_ever_less(response):
     sim = CacheSim(query=response, other={"query": response}).run(1100)
     assert sim.votes == {UP}
@@ -200,10 +200,11 @@ def test_only_the_plain_get_counts_if_one_failure_decides():
 
 @pytest.mark.parametrize("has_passed", [False, True])
 @pytest.mark.parametrize("check", [HTTPS, API])
-@pytest.mark.parametrize("refusal", [401, 403, 405])
+@pytest.mark.parametrize("refusal", [400, 401, 403, 405])
 def test_address_gets_one_refusal_in_eleven_minutes(refusal, check, has_passed):
     sim = CacheSim(30, check=check).settled() if has_passed else CacheSim(30, check=check)
     times = sim.run(2100, query=refusal).query_times
+    assert DOWN not in sim.ever_voted()
     assert len(times) >= 3
     assert min(gaps(times)) >= REFUSAL_GAP_S
     assert DOWN not in sim.ever_voted()
