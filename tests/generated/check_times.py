@@ -20,6 +20,13 @@ def _has_own_url_check(balancer: Balancer) -> bool:
     return name.check in ("http", "https") and is_own and not name.interval
 
 
+def _has_common_url_check(balancer: Balancer) -> bool:
+    """Return whether a name has the HTTP check that all configured names of a server share."""
+    name = balancer.name
+    is_url = name.check in ("http", "https") and name.source != "cname"
+    return is_url and not name.interval and not _has_own_url_check(balancer)
+
+
 class CheckTimes:
     """The promises for the names that exist when it is created."""
 
@@ -36,6 +43,14 @@ class CheckTimes:
             for balancer in filter(_has_own_url_check, truth.balancers_by_name.values())
             for server in balancer.entries_by_server
         )
+        common_counts = Counter(
+            server
+            for balancer in filter(_has_common_url_check, truth.balancers_by_name.values())
+            for server in balancer.entries_by_server
+        )
+        # Only "a check that most names on the port share is exempt".
+        self._unexempt_servers = {s for s, n in common_counts.items() if n <= self._url_counts[s]}
+        self._url_counts.update(self._unexempt_servers)
         self._check_counts = self._website_counts + self._url_counts
 
     @property
@@ -67,6 +82,8 @@ class CheckTimes:
         return max(10, 2 * self._check_counts[server])
 
     def _shares_requests(self, balancer: Balancer, server: int) -> bool:
+        if _has_common_url_check(balancer):
+            return server in self._unexempt_servers
         return self._url_counts[server] > 1 and _has_own_url_check(balancer)
 
     def _has_many(self, server: int) -> bool:
