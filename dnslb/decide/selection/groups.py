@@ -104,7 +104,7 @@ def shape_key(lb: LoadBalancer) -> Hashable:
     return (
         (lb.policy, lb.publishes_before_healthy, lb.role),
         (tuple(endpoints), len(lb.removed), lb.cordoned, lb.server_names, lb.host_names),
-        (lb.places, tuple(missing_sources(lb).items())),
+        (lb.places, bool(lb.missing), tuple(missing_sources(lb).items())),
         (auto_checks.never_passed, tuple(map(auto_checks.is_unproven, lb.addresses))),
         auto_checks.is_detecting,
     )

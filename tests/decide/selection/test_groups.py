@@ -1,31 +1,51 @@
-"""Names that share an evaluation get the same results as if each were evaluated alone."""
+"""Names that share an evaluation and a plan get the results that each would get alone."""
 
 import random
 from collections.abc import Callable, Iterator
 from dataclasses import fields, replace
 from functools import cache
+from typing import Literal, NamedTuple, get_args
 
 import pytest
+from msgspec import structs
 
+from dnslb.decide.changes import plan, withdrawals
+from dnslb.decide.changes.shared_plans import PlanKey, SharedPlans
 from dnslb.decide.events_and_actions import (
+    EndpointsDiscovered,
     ReportArrived,
     SettingsChanged,
     StateLoaded,
     UncheckedNamesChanged,
 )
+from dnslb.decide.guard.withdrawal_guard import Withdrawal
 from dnslb.decide.health.damping import FlapDamper, period_of
 from dnslb.decide.selection.balancer import Balancer, Memory
 from dnslb.decide.selection.groups import GroupKey, Groups
-from dnslb.model.balancers.loadbalancer import LoadBalancer
+from dnslb.model.balancers.discovered_names import Discovered
+from dnslb.model.balancers.loadbalancer import (
+    ANY_ADDRESS,
+    EndpointSource,
+    EndpointSpec,
+    LoadBalancer,
+    cname_endpoint,
+)
+from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.checks.check_failure_reason import Reason
+from dnslb.model.checks.monitor import Monitor
+from dnslb.model.dns.records import RRsetKey
 from dnslb.model.state.decision_settings import GuardSettings, Settings
+from dnslb.model.state.stored_state import State
 from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNKNOWN, UP, Report
-from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
+from tests.decide.auto_check_servers import auto_checked_balancer
+from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
 ZONES = ("a.example", "b.example")
 NAMES = [f"n{number}.{ZONES[number % 2]}" for number in range(4)]
 A, B, C = SERVERS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 IPV6_BY_SERVER = {A: "2001:db8::1", B: "2001:db8::2", C: "2001:db8::3"}
+TARGET_BY_SERVER = {A: "a.cdn.example.", B: "b.cdn.example.", C: "c.cdn.example."}
+SOURCE = "servers.example.net"
 FALLBACK = "192.0.2.99"
 STEP_COUNT = 20
 PASS = (UP, None)
@@ -42,13 +62,15 @@ RESULTS = (
 N0, N1, N2, N3 = NAMES
 # The snapshots use the complete memory, even while a test leaves a part of it out of the key.
 memory_of = Balancer.memory
+type Kind = Literal["listed", "auto-detected", "discovered", "cname"]
 
 
 class History:
     """Events for a few similar names, seen by a leader and a follower."""
 
-    def __init__(self, rng: random.Random) -> None:
+    def __init__(self, rng: random.Random, kind: Kind = "listed") -> None:
         self.rng = rng
+        self.kind = kind
         self.policy = {
             "down_after_s": rng.choice((0, 0, 2)),
             "min_published": rng.choice((1, 1, 2)),
@@ -62,31 +84,60 @@ class History:
         self.limit = rng.choice((1.0, 0.5, 0.2))
         self.servers_by_name = dict.fromkeys(NAMES, SERVERS)
         self.patient_names: tuple[str, ...] = ()
+        self.declared_names = self.some_names() if kind == "discovered" else []
         self.cordons: tuple[tuple[str, str], ...] = ()
         self.results: dict[tuple[str, str], tuple[int, Reason | None]] = {}
         self.leader = ControllerSim(self.settings(), ZONES)
         for name in self.some_names():
-            self.leader.publish(name, *SERVERS)
+            self.publish(name, *SERVERS)
         self.leader.start()
         self.follower = ControllerSim(self.settings(), ZONES).start(with_lease=False)
+        self.discover()
 
     def addresses(self, server: str) -> tuple[str, ...]:
+        if self.kind == "cname":
+            return (TARGET_BY_SERVER[server],)
         return (server, IPV6_BY_SERVER[server]) if self.is_dual_stack else (server,)
 
+    def all_addresses(self, name: str) -> list[str]:
+        return [a for server in self.servers_by_name[name] for a in self.addresses(server)]
+
+    def publish(self, name: str, *servers: str) -> None:
+        if self.kind == "cname":
+            self.leader.publish(name, TARGET_BY_SERVER[servers[0]], rtype="CNAME")
+        else:
+            self.leader.publish(name, *servers)
+
+    def checks(self, name: str, address: str) -> list[EndpointSpec]:
+        priority = self.standby_priority if address in self.addresses(C) else 0
+        page = Monitor("http", address, 80, path=f"/{name}")
+        page = replace(page, kind="website", interval_s=self.interval_s)
+        checks = [EndpointSpec(m, address, priority) for m in (Monitor("tcp", address, 80), page)]
+        if self.kind == "cname":
+            return [cname_endpoint(name, check, address) for check in checks]
+        return checks
+
     def balancer(self, name: str) -> LoadBalancer:
-        endpoints = []
-        for server in self.servers_by_name[name]:
-            for address in self.addresses(server):
-                host = f"[{address}]" if ":" in address else address
-                priority = self.standby_priority if server == C else 0
-                port = make_endpoint(f"tcp://{host}:80", priority=priority)
-                page = make_endpoint(f"http://{host}:80/{name}", priority=priority)
-                monitor = replace(page.monitor, kind="website", interval_s=self.interval_s)
-                endpoints += port, replace(page, monitor=monitor)
-        fallback = (FALLBACK,) if self.policy["when_all_down"] == "fallback" else ()
         policy = self.policy | ({"down_after_s": 9} if name in self.patient_names else {})
-        lb = make_balancer(name, *endpoints, fallback=fallback, **policy)
-        return replace(lb, cordoned=self.cordons, labels=(("customer", name[:2]),))
+        if self.kind == "cname":
+            policy |= {"record": "CNAME", "when_all_down": "keep", "min_published": 1}
+        if policy["when_all_down"] == "fallback":
+            policy["fallback"] = (FALLBACK,)
+        addresses = self.all_addresses(name)
+        lb = make_balancer(name, *(c for a in addresses for c in self.checks(name, a)), **policy)
+        if self.kind == "auto-detected":
+            lb = auto_checked_balancer(*addresses, name=name, **policy)
+        elif self.kind == "discovered":
+            source = EndpointSource(SOURCE, tuple(self.checks(name, ANY_ADDRESS)))
+            lb = replace(lb, endpoints=(), sources=(source,))
+        table = name.partition(".")[2] if name in self.declared_names else ""
+        return replace(lb, cordoned=self.cordons, labels=(("customer", name[:2]),), table=table)
+
+    def discover(self) -> None:
+        """Give the discovery source the servers of the first name."""
+        if self.kind == "discovered":
+            targets = tuple(map(Target, self.all_addresses(N0)))
+            self.leader.feed(EndpointsDiscovered(Discovered(endpoints={SOURCE: targets})))
 
     def settings(self) -> Settings:
         guard = GuardSettings(max_withdraw_total=self.limit)
@@ -95,13 +146,16 @@ class History:
     def some_names(self) -> list[str]:
         return self.rng.sample(NAMES, self.rng.choice((1, 2, 4, 4)))
 
+    def result_of(self, monitor: Monitor) -> tuple[int, Reason | None]:
+        if monitor.protocol == "tcp":
+            return self.results.get((monitor.host, ""), PASS)
+        name = monitor.path[1:] or monitor.host_header
+        return self.results.get((monitor.host, name), (UNKNOWN, None))
+
     def report(self) -> None:
         for sim in (self.leader, self.follower):
             monitors = sim.checked_monitors
-            results = [
-                self.results.get((m.host, m.path[1:]), (UNKNOWN, None) if m.path else PASS)
-                for m in monitors.monitors
-            ]
+            results = list(map(self.result_of, monitors.monitors))
             votes = bytes(vote for vote, _ in results)
             reasons = {index: reason for index, (_, reason) in enumerate(results) if reason}
             report = Report("a1", monitors, votes, sim.now.mono, sim.now.wall, reasons=reasons)
@@ -131,6 +185,13 @@ class History:
         for sim in (self.leader, self.follower):
             sim.settings = self.settings()
             sim.feed(SettingsChanged(sim.settings))
+        self.discover()
+        self.report()
+
+    def restart(self, state: State) -> None:
+        old = self.leader
+        self.leader = ControllerSim(old.settings, ZONES, old.records, state=state, now=old.now)
+        self.leader.start()
         self.report()
 
     def start_maintenance(self, duration_s: float, *names: str) -> None:
@@ -140,7 +201,7 @@ class History:
 
     def operate(self) -> None:
         rng, sim = self.rng, self.leader
-        server, name = rng.choice(SERVERS), rng.choice((None, *NAMES[:2]))
+        server, name = self.addresses(rng.choice(SERVERS))[0], rng.choice((None, *NAMES[:2]))
         match rng.randrange(22):
             case 0 | 1:
                 kind = rng.choice(("drain", "drain", "force-down", "force-up"))
@@ -159,14 +220,10 @@ class History:
                 self.cordons = () if self.cordons else ((B, "node2"),)
                 self.reload()
             case 9:
-                sim.publish(rng.choice(NAMES), *rng.sample(SERVERS, 2))
+                self.publish(rng.choice(NAMES), *rng.sample(SERVERS, 2))
                 sim.command("sync")
             case 10:
-                restarted = ControllerSim(
-                    sim.settings, ZONES, sim.records, state=sim.state, now=sim.now
-                )
-                self.leader = restarted.start()
-                self.report()
+                self.restart(sim.state)
             case 11:
                 sim.holds_writes = not sim.holds_writes
                 sim.finish_writes()
@@ -201,6 +258,8 @@ class History:
         # Flap histories are in the memories, with rounded times.
         guard = leader.state.guard
         facts: dict[str, object] = {"dns": dict(leader.records), "owned": leader.state.owned}
+        changes = [change for write in leader.applied_plans for change in write.changes]
+        facts["writes"] = [(change, change.explanation) for change in changes]
         facts["guard"] = {
             f.name: getattr(guard, f.name) for f in fields(guard) if f.name != "flaps"
         }
@@ -332,6 +391,56 @@ def later_first_check(history: History) -> None:
     history.report_result(B, first_timeout)
 
 
+def half_in_maintenance(history: History) -> None:
+    history.start_maintenance(60.0, N1, N3)
+
+
+def creation_of_both_families(history: History) -> None:
+    history.is_dual_stack = True
+    for address in history.all_addresses(N0):
+        history.set_result(address, PASS)
+    history.reload()
+    history.leader.records.clear()
+    history.restart(State())
+    history.wait(5)
+
+
+def edited_ttl(history: History) -> None:
+    """N0 and N2 have the same higher TTL, but only at N2 is that an external edit."""
+    history.leader.publish(N0, *SERVERS, ttl=300)
+    history.leader.publish(N2, *SERVERS, ttl=300)
+    state, key = history.leader.state, RRsetKey(N0, "A")
+    owned = {**state.owned, key: replace(state.owned[key], ttl=300)}
+    history.restart(structs.replace(state, owned=owned))
+
+
+def approval_of_one_held_withdrawal(history: History) -> None:
+    history.limit = 0.0
+    history.reload()
+    history.report_result(B, REFUSED)
+    history.leader.command("pause")
+    history.leader.command("approve", history.leader.held_ids()[0])
+    history.report_result(B, (DOWN, Reason("timeout")))
+    history.leader.command("resume")
+
+
+def drains_with_other_reasons(history: History) -> None:
+    history.leader.command("pause")
+    history.leader.command("drain", B, lb=N0, reason="disk swap")
+    history.leader.command("drain", B, lb=N1, reason="upgrade")
+
+
+def removal_from_a_declared_name(history: History) -> None:
+    history.declared_names = [N1]
+    history.reload()
+    history.servers_by_name = dict.fromkeys(NAMES, (A, B))
+    history.reload()
+
+
+def unsupported_check(history: History) -> None:
+    history.report_result(B, (UNKNOWN, Reason("unsupported")))
+
+
 type Script = Callable[[History], None]
 SCRIPT_BY_PART: dict[str, Script] = {
     "shape": other_policy,
@@ -349,14 +458,26 @@ SCRIPT_BY_PART: dict[str, Script] = {
     "failovers": drain_of_a_new_address,
     "first_checks": later_first_check,
     "was_in_maintenance": maintenance_that_just_ended,
+    "group": half_in_maintenance,
+    "difference": creation_of_both_families,
+    "ownership": edited_ttl,
+    "holds": approval_of_one_held_withdrawal,
+    "causing_overrides": drains_with_other_reasons,
+    "declaration": removal_from_a_declared_name,
+    "explanation": unsupported_check,
 }
-"""For each part of the key, events after which names differ only in that part."""
+"""For each part of the keys, events after which names differ only in that part."""
 
 
-def snapshots(case: int | Script) -> Iterator[dict[str, object]]:
-    """Run the random history with this seed, or else a script that a failure of A follows."""
-    if isinstance(case, int):
-        yield from History(random.Random(case)).random_steps()
+class RandomCase(NamedTuple):
+    seed: int
+    kind: Kind
+
+
+def run_history(case: RandomCase | Script) -> Iterator[dict[str, object]]:
+    """Run a random history, or else a script that a failure of A follows."""
+    if isinstance(case, RandomCase):
+        yield from History(random.Random(case.seed), case.kind).random_steps()
         return
     history = History(FirstChoices(0))
     for server in SERVERS:
@@ -368,14 +489,27 @@ def snapshots(case: int | Script) -> Iterator[dict[str, object]]:
     yield history.snapshot()
 
 
+def snapshots(case: RandomCase | Script) -> list[dict[str, object]]:
+    """Return a history's snapshots, each with the requests to the guard until then."""
+    requests: list[Withdrawal] = []
+
+    def record_requests(drafts, *arguments):
+        requests.extend(request for draft in drafts for request in draft.withdrawals)
+        return withdrawals.apply_guard(drafts, *arguments)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("dnslb.decide.writes.write_dispatch.apply_guard", record_requests)
+        return [facts | {"guard requests": requests.copy()} for facts in run_history(case)]
+
+
 @cache
-def snapshots_alone(case: int | Script) -> list[dict[str, object]]:
+def snapshots_alone(case: RandomCase | Script) -> list[dict[str, object]]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Groups, "may_share", lambda *_: False)
-        return list(snapshots(case))
+        return snapshots(case)
 
 
-def first_difference(case: int | Script) -> tuple[int, str, object, object] | None:
+def first_difference(case: RandomCase | Script) -> tuple[int, str, object, object] | None:
     """Return the step, the fact, and its values alone and in groups."""
     pairs = zip(snapshots_alone(case), snapshots(case), strict=True)
     differences = (
@@ -388,15 +522,22 @@ def first_difference(case: int | Script) -> tuple[int, str, object, object] | No
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
-def test_each_name_gets_the_result_that_it_would_get_alone(seed: int) -> None:
-    assert first_difference(seed) is None
+@pytest.mark.parametrize(("seed", "kind"), [*enumerate(get_args(Kind.__value__) * 2)])
+def test_each_name_gets_the_result_that_it_would_get_alone(seed: int, kind: Kind) -> None:
+    assert first_difference(RandomCase(seed, kind)) is None
 
 
-@pytest.mark.parametrize("part", [*GroupKey._fields, *Memory._fields])
+KEY_METHOD_BY_PART = {
+    **dict.fromkeys(GroupKey._fields, (Groups, "key_of")),
+    **dict.fromkeys(Memory._fields, (Balancer, "memory")),
+    **dict.fromkeys(PlanKey._fields, (SharedPlans, "key_of")),
+}
+
+
+@pytest.mark.parametrize("part", KEY_METHOD_BY_PART)
 def test_comparison_notices_a_key_that_omits_a_part(part: str, monkeypatch) -> None:
     assert first_difference(SCRIPT_BY_PART[part]) is None
-    owner, method = (Groups, "key_of") if part in GroupKey._fields else (Balancer, "memory")
+    owner, method = KEY_METHOD_BY_PART[part]
     complete = getattr(owner, method)
     monkeypatch.setattr(owner, method, lambda *args: complete(*args)._replace(**{part: None}))
     assert first_difference(SCRIPT_BY_PART[part]) is not None
@@ -439,6 +580,23 @@ def assert_failover_is_shared(sim: ControllerSim, evaluated_names: list[str]) ->
 @pytest.mark.parametrize("ipv6", [(), IPV6_BY_SERVER.values()], ids=["ipv4", "dual-stack"])
 def test_equal_names_share_a_failover(ipv6, evaluated_names) -> None:
     assert_failover_is_shared(websites(*SERVERS, *ipv6), evaluated_names)
+
+
+@pytest.mark.parametrize("is_drained", [False, True], ids=["all-in-service", "drained-server"])
+def test_equal_names_in_several_zones_share_a_plan(is_drained: bool, monkeypatch) -> None:
+    sim = websites(*SERVERS)
+    if is_drained:
+        sim.command("drain", B)
+    planned_names = []
+
+    def record_request(draft, diff):
+        planned_names.append(diff.key.name)
+        return withdrawals.to_withdrawal(draft, diff)
+
+    monkeypatch.setattr(plan, "to_withdrawal", record_request)
+    sim.vote_all({A: "down"})
+    assert set(planned_names) == {N0}
+    assert sim.state.guard.window.withdrawn == {(name, A) for name in NAMES}
 
 
 def test_drained_server_does_not_end_the_sharing(evaluated_names) -> None:
