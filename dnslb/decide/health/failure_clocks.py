@@ -39,6 +39,7 @@ from dnslb.decide.health.votes import VoteTally
 from dnslb.model.balancers.auto_checks import detection_result
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import without_schedule
+from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now
 from dnslb.model.state.stored_failures import FAILURE_EXPIRY_S, StoredFailure
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
@@ -72,8 +73,8 @@ class FailureClock:
     interruptions: frozenset[Interruption] = frozenset()
     origin: StoredFailure | None = None
     """The stored row from which this process took over the failure."""
-    failed_checks: set[object] = field(default_factory=set)
-    """The checks that this process has seen fail by a majority, as keys from `without_schedule`."""
+    failed_checks: set[Monitor] = field(default_factory=set)
+    """The checks that this process has seen fail by a majority."""
 
     @property
     def is_continued(self) -> bool:
@@ -315,7 +316,7 @@ def _note_failed_checks(
 ) -> None:
     for endpoint, state in zip(endpoints, states, strict=True):
         if state == DOWN and endpoint.address in clocks:
-            clocks[endpoint.address].failed_checks.add(without_schedule(endpoint.monitor))
+            clocks[endpoint.address].failed_checks.add(endpoint.monitor)
 
 
 def _start_clock(stored: StoredFailure | None, now: Now) -> FailureClock:
@@ -381,7 +382,7 @@ def states_for_clocks(
         address
         for address, clock in clocks.items()
         # A stored failure does not say which checks have failed.
-        if clock.origin is None and clock.failed_checks <= up_checks
+        if clock.origin is None and up_checks.issuperset(map(without_schedule, clock.failed_checks))
     }
     return bytes(
         UP if endpoint.address in recovered_addrs and votes.is_passing(index) else state
