@@ -146,6 +146,14 @@ class StoreUncertain(StoreError):
     """The state store does not know if a change was persisted; it may still take effect."""
 
 
+class LogNotWritable(StoreError):
+    """A Raft member's disk has refused a write. ``reason`` is the cause, without any advice."""
+
+    def __init__(self, message: str, reason: str = "") -> None:
+        super().__init__(message)
+        self.reason = reason or message
+
+
 class StoreImmutable(StoreError):
     """The ConfigMap ``name`` is marked immutable and must be deleted before state can be stored."""
 

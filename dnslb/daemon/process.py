@@ -2,7 +2,8 @@
 
 SIGHUP reloads the configuration. SIGTERM or SIGINT stops the daemon within five seconds, and a
 second such signal exits immediately. A normal shutdown exits with 0, unless something hangs. A
-startup error is logged as one line and exits with 1.
+startup error is logged as one line and exits with 1, except for a Raft log that cannot be written
+(`dnslb.daemon.unwritable_log`).
 """
 
 import contextlib
@@ -23,11 +24,12 @@ from dnslb.daemon.instance import Instance
 from dnslb.daemon.memory import MemoryReclaimer
 from dnslb.daemon.reload import Reloader, supervisor_status
 from dnslb.daemon.rollout.service import ReloadService
-from dnslb.errors import DnslbError, LocalError, leaf_exceptions
+from dnslb.errors import DnslbError, LocalError, LogNotWritable, leaf_exceptions
 from dnslb.net.system.fd_limit_and_malloc import configure_malloc, raise_descriptor_limit, trim_heap
 from dnslb.net.system.file_io_timeouts import BackgroundCall
 from dnslb.net.system.log_queue import drain_stderr
 from dnslb.net.system.sdnotify import SystemdNotifier
+lazy from dnslb.daemon.unwritable_log import UnwritableLogWait
 
 log = logging.getLogger(__name__)
 
@@ -101,7 +103,11 @@ async def _main(config: Config, load_config: ConfigLoader) -> None:
         # The entry point blocked it. Unblock it now, or child processes would inherit the mask.
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP})
         async with trio.open_nursery() as nursery:
-            instance = Instance(config, reloads=reloads)
+            instance = await _build_instance(config, reloads, notifier, stop_signals, nursery)
+            if instance is None:
+                log.info("stopped")
+                nursery.cancel_scope.cancel()
+                return
             nursery.start_soon(_stop_on_signal, stop_signals, instance, notifier)
             nursery.start_soon(_reload_on_sighup, sighups, instance, reloads.reloader)
             nursery.start_soon(reloads.run, instance)
@@ -111,6 +117,24 @@ async def _main(config: Config, load_config: ConfigLoader) -> None:
             await instance.run()
             log.info("stopped")
             nursery.cancel_scope.cancel()
+
+
+async def _build_instance(
+    config: Config,
+    reloads: ReloadService,
+    notifier: SystemdNotifier,
+    stop_signals: Signals,
+    nursery: trio.Nursery,
+) -> Instance | None:
+    """Build the instance. Return None if it is stopped while it waits for a writable Raft log."""
+    build = partial(Instance, config, reloads=reloads)
+    try:
+        return build()
+    except LogNotWritable as error:
+        if config.dry_run:
+            raise
+        wait = UnwritableLogWait(config, error, notifier)
+    return await wait.run(build, stop_signals, nursery)
 
 
 async def _announce_ready(instance: Instance, notifier: SystemdNotifier) -> None:

@@ -2,6 +2,7 @@
 
 import contextlib
 import fcntl
+import logging
 import os
 import stat
 import time
@@ -11,6 +12,8 @@ from typing import NamedTuple, Self
 from dnslb.errors import LocalError
 from dnslb.net.system.file_io_timeouts import call_with_timeout, check_can_create, sync_directory
 from dnslb.net.system.path_checks import is_dir
+
+log = logging.getLogger(__name__)
 
 STATE_FILE_NAME = "state.json"
 LOCK_FILE_NAME = "lock"
@@ -198,9 +201,8 @@ class StateDirectory:
             os.ftruncate(descriptor, 0)
             os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
         except OSError as error:
-            raise LocalError(
-                f"The state directory {self.path} cannot be written: {error.strerror}."
-            ) from error
+            # The process id only improves a message. Exiting on a full disk would page nobody.
+            log.warning("cannot write the process id in %s: %s", self.path, error.strerror)
 
     def _take_lock(self, descriptor: int) -> None:
         """Take the lock, retrying briefly because `is_in_use` may hold it for an instant."""

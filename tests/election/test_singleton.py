@@ -1,7 +1,9 @@
 """A single instance holds an unlimited lease, and locks its state directory."""
 
+import errno
 import os
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -153,3 +155,14 @@ def test_state_directory_that_cannot_be_created_raises_an_error(tmp_path: Path) 
     (tmp_path / "file").write_text("")
     with pytest.raises(LocalError, match="cannot be used"):
         StateDirectory(tmp_path / "file" / "state")
+
+
+def test_directory_is_locked_although_the_disk_has_no_space_for_the_process_id(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(descriptor: int, data: bytes, offset: int) -> int:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+
+    monkeypatch.setattr(os, "pwrite", refuse)
+    with closing(StateDirectory(tmp_path)), pytest.raises(LocalError, match="another process"):
+        StateDirectory(tmp_path)

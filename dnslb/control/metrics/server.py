@@ -73,6 +73,11 @@ def make_agent_handler(counters: Counters, started_wall: float) -> Handler:
     return _router(collect_families, lambda: None)
 
 
+def make_probe_handler(not_ready_reason: ReadyCheck) -> Handler:
+    """Create the HTTP handler for a process that cannot start yet, and so has no metrics."""
+    return Router(_probe_routes(not_ready_reason))
+
+
 def _router(
     collect: Callable[[], Awaitable[Iterator[Family | Histogram]]], not_ready: ReadyCheck
 ) -> Handler:
@@ -84,6 +89,10 @@ def _router(
                 await trio.lowlevel.checkpoint()
         return Response(200, "".join(chunks).encode(), CONTENT_TYPE)
 
+    return Router({("GET", "/metrics"): serve_metrics, **_probe_routes(not_ready)})
+
+
+def _probe_routes(not_ready: ReadyCheck) -> dict[tuple[str, str], Handler]:
     async def serve_healthz(request: ServerRequest) -> Response:
         return Response.text(200, "ok")
 
@@ -91,5 +100,4 @@ def _router(
         reason = not_ready()
         return Response.text(200, "ready") if reason is None else Response.text(503, reason)
 
-    handlers = {"/metrics": serve_metrics, "/healthz": serve_healthz, "/readyz": serve_readyz}
-    return Router({("GET", path): handler for path, handler in handlers.items()})
+    return {("GET", "/healthz"): serve_healthz, ("GET", "/readyz"): serve_readyz}
