@@ -1,16 +1,18 @@
 """The Deployment's rolling update upgrades the previous release, and the manual rolls it back."""
 
 import json
+from functools import partial
 
 import pytest
 
 from tests.deploy.guides import section_commands
-from tests.deploy.upgrade_site import NEW_TAG, OLD_TAG, UpgradeSite, site
+from tests.deploy.upgrade_site import NEW_TAG, OLD_TAG, UpgradeSite, names_toml, site
 from tests.programs import require_program
 from tests.system.provider_setups import start_named
-from tests.system.upgrades.steps import stable_override_fields
+from tests.system.upgrades import open_state
+from tests.system.upgrades.api_answers import wait_for_same_answers
 
-__all__ = ["site", "start_named"]
+__all__ = ["names_toml", "site", "start_named"]
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 
@@ -26,17 +28,20 @@ def exhaust_configmap_quota(site: UpgradeSite) -> None:
 
 @pytest.mark.parametrize("election", ["lease"])
 @pytest.mark.parametrize("installer", ["helm", pytest.param("kubernetes", marks=pytest.mark.long)])
+@pytest.mark.parametrize("names_toml", [open_state.NAMES_TOML], ids=["open-state"])
 def test_lease_replicas_are_upgraded_and_rolled_back(site: UpgradeSite) -> None:
     require_program("jq")
-    old_overrides = site.install_and_drain()
+    site.install_and_drain()
+    read_old_answers = partial(site.answers, OLD_TAG)
+    old_answers = open_state.reject_and_settle(read_old_answers, partial(site.ctl, OLD_TAG))
     foreign_records, old_markers = site.dns_setup.foreign(), site.dns_setup.markers()
 
     site.start_upgrade()
     site.wait(lambda: any(new.is_ready for new in site.running(NEW_TAG)))
     assert len(site.running(OLD_TAG)) <= 1, "an old follower could outlive the conversion"
     site.wait_for_rollout("deployment/dnslb")
+    wait_for_same_answers(old_answers, partial(site.answers, NEW_TAG))
     site.check_failover(2, 3, 4, 5)
-    assert stable_override_fields(site.overrides(NEW_TAG)) == old_overrides
     assert site.dns_setup.markers() != old_markers
     assert not any("has format" in old.pod.log for old in site.kubelet.containers(OLD_TAG))
     site.ctl(NEW_TAG, "drain", "192.0.2.2", "--reason", "disk")
@@ -55,14 +60,15 @@ def test_lease_replicas_are_upgraded_and_rolled_back(site: UpgradeSite) -> None:
         site.shell.run(script)
     # The second drain is a change since the upgrade.
     site.wait_dns(2, 3, 4, 5, 6)
+    wait_for_same_answers(old_answers, read_old_answers)
     site.check_failover(2, 3, 4, 5)
     assert site.running(NEW_TAG) == []
-    assert stable_override_fields(site.overrides(OLD_TAG)) == old_overrides
     assert site.dns_setup.foreign() == foreign_records
     site.assert_dns_history(
         "23456", "2345", "23456", "3456", "345", "3456", "23456", "2345", "23456"
     )
-    assert site.pages() == []
+    assert {page["title"] for page in site.pages()} == {open_state.INCIDENT_TITLE}
+    open_state.assert_incident_stayed_open(old_answers, site.pages())
 
 
 @pytest.mark.long

@@ -2,11 +2,11 @@
 
 import pytest
 
-from tests.deploy.upgrade_site import NEW_TAG, UpgradeSite, site
+from tests.deploy.upgrade_site import NEW_TAG, UpgradeSite, names_toml, site
 from tests.system.provider_setups import start_named
 from tests.system.upgrades.steps import stable_override_fields
 
-__all__ = ["site", "start_named"]
+__all__ = ["names_toml", "site", "start_named"]
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 

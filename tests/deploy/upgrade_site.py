@@ -8,6 +8,7 @@ import json
 import py_compile
 import re
 import shutil
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
@@ -29,6 +30,8 @@ from tests.system.harness import Endpoint
 from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.provider_setups import ZONE, BindSetup, StartNamed
 from tests.system.servers.kube_apiserver import KubeApiServer
+from tests.system.upgrades import open_state
+from tests.system.upgrades.api_answers import RESOURCES, Answers
 from tests.system.upgrades.releases import PREVIOUS_RELEASE, extract_source
 from tests.system.upgrades.steps import ips_from_octets, stable_override_fields
 
@@ -40,6 +43,15 @@ OLD_TAG, NEW_TAG = PREVIOUS_RELEASE, "new"
 WWW = f"www.{ZONE}"
 ENDPOINT_COUNT = 6
 _HEADING_BY_ELECTION = {"lease": "Two replicas with a Lease", "raft": "Three members with raft"}
+_READ_ANSWERS_SCRIPT = """
+import glob, json, sys
+from dnslbctl.client import Client
+(socket,) = glob.glob("/tmp/dnslb-*/*.sock")
+client = Client(socket, 30)
+assert client.get("/status").value["role"] == "leader"
+print(json.dumps({resource: client.get(f"/{resource}").value for resource in sys.argv[1:]}))
+"""
+"""One process for all resources costs much less than a ``dnslbctl`` for each."""
 
 
 @dataclass
@@ -107,6 +119,15 @@ class UpgradeSite:
     def overrides(self, tag: str) -> Any:
         return json.loads(self.ctl(tag, "--json", "overrides"))
 
+    def answers(self, tag: str) -> Answers | None:
+        """Return the responses of a release's leader, without the random name of its pod."""
+        for container in self.running(tag):
+            result = container.pod.run(sys.executable, "-c", _READ_ANSWERS_SCRIPT, *RESOURCES)
+            if result.returncode == 0:
+                answers: Answers = json.loads(result.stdout.replace(container.name, "POD"))
+                return answers
+        return None
+
     def wait_dns(self, *last_octets: int) -> None:
         self.wait(lambda: self.dns_setup.values(WWW) == ips_from_octets(*last_octets))
 
@@ -162,9 +183,16 @@ class UpgradeSite:
 
 
 @pytest.fixture
+def names_toml() -> str:
+    """The names besides www. A test overrides this with a parameter."""
+    return ""
+
+
+@pytest.fixture
 def site(
     installer: Installer,
     election: Election,
+    names_toml: str,
     make_sandbox: SandboxFactory,
     switch: VirtualSwitch,
     start_named: StartNamed,
@@ -186,12 +214,14 @@ def site(
         kube_namespace = KubeNamespace(server, admin, server.directory, "dns")
 
         dns_setup = BindSetup(old_dir, start_named, netns=netns)
+        open_state.create_unmanaged_record(dns_setup)
         endpoints = [Endpoint(netns) for _ in range(ENDPOINT_COUNT)]
         for endpoint in endpoints:
             stack.callback(endpoint.down)
         receiver = stack.enter_context(closing(WebhookReceiver()))
         relay = stack.enter_context(closing(TcpRelay(int(receiver.url.rpartition(":")[2]), netns)))
-        _edit_examples(tmp_path, election, _config(election, dns_setup, endpoints, relay.port))
+        config = _config(election, dns_setup, endpoints, relay.port) + names_toml
+        _edit_examples(tmp_path, election, config)
 
         kubelet = Kubelet(kube_namespace, make_sandbox, switch, tmp_path, files_by_tag)
         stack.callback(kubelet.close)

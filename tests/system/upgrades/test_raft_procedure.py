@@ -8,6 +8,7 @@ import urllib.request
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -17,6 +18,8 @@ from tests.patience import WAIT_TIMEOUT_S
 from tests.system.provider_setups import BindSetup
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
+from tests.system.upgrades import open_state
+from tests.system.upgrades.api_answers import Answers, read_answers, wait_for_same_answers
 from tests.system.upgrades.releases import DOCUMENTED_RELEASES, Release, extract_release
 from tests.system.upgrades.steps import ctl_runner_for, read_overrides, run_ctl_with_retries
 from tests.system.upgrades.witnesses import DnsHistory, Pager
@@ -60,6 +63,9 @@ class Installation:
         self.cluster.endpoints[5].up()
         self.dns.expect_change(*last_octets, 6)
 
+    def answers(self) -> Answers | None:
+        return read_answers(self.cluster[self.cluster.leader()].socket)
+
     def alerts(self, name: str) -> set[tuple[str, str]]:
         attention = self.cluster.status(name)["attention"]
         return {(alert["severity"], alert["kind"]) for alert in attention}
@@ -79,13 +85,24 @@ class Installation:
     def wait_for_drains(self, name: str, *reasons: str) -> None:
         """Wait until a member has exactly the drains with these reasons."""
         socket = self.cluster[name].socket
-        self.cluster.wait(lambda: {row["reason"] for row in read_overrides(socket)} == {*reasons})
+
+        def read_reasons() -> set[str]:
+            return {row["reason"] for row in read_overrides(socket) if row["kind"] == "drain"}
+
+        self.cluster.wait(lambda: read_reasons() == {*reasons})
+
+
+@pytest.fixture
+def names_toml() -> str:
+    """The names besides www. A test overrides this with a parameter."""
+    return ""
 
 
 @pytest.fixture(params=DOCUMENTED_RELEASES)
 def installation(
     request: pytest.FixtureRequest,
     make_cluster: Callable[..., Cluster],
+    names_toml: str,
     start_named: StartNamed,
     tmp_path: Path,
     tmp_path_factory: pytest.TempPathFactory,
@@ -93,8 +110,10 @@ def installation(
     """A running cluster of an earlier release, in which the first endpoint is drained."""
     release = extract_release(request.param, tmp_path_factory.getbasetemp())
     bind = BindSetup(tmp_path, start_named)
+    open_state.create_unmanaged_record(bind)
     with closing(Pager()) as pager, closing(DnsHistory(bind.named, WWW)) as dns:
-        cluster = make_cluster(provider_toml=bind.toml + pager.toml, endpoints=6, lb=OLD_SETTINGS)
+        tables_toml = bind.toml + pager.toml + names_toml
+        cluster = make_cluster(provider_toml=tables_toml, endpoints=6, lb=OLD_SETTINGS)
         for member_host in cluster.hosts_by_name.values():
             member_host.release = release
         cluster.bootstrap()
@@ -182,15 +201,19 @@ def test_upgraded_member_pages_without_a_majority_and_can_be_put_back(
     assert "cannot load" not in cluster["m3"].log
 
 
-def test_rollback_restores_the_state_from_before_the_upgrade(installation: Installation) -> None:
+@pytest.mark.parametrize("names_toml", [open_state.NAMES_TOML], ids=["open-state"])
+def test_upgrade_and_rollback_keep_all_that_is_open(installation: Installation) -> None:
     cluster, old_release = installation.cluster, installation.old_release
+    old_ctl = partial(installation.ctl, "m1")
+    old_answers = open_state.reject_and_settle(installation.answers, old_ctl)
     installation.restart("m3", None)
     stopped_at = time.monotonic()
     installation.restart("m2", None)
     assert cluster.stop("m1") == 0
     if time.monotonic() - stopped_at < CRITICAL_DELAY_S:
-        assert installation.pager.pages() == set()
+        assert {title for _, title in installation.pager.pages()} <= {open_state.INCIDENT_TITLE}
     installation.start("m1", None)
+    wait_for_same_answers(old_answers, installation.answers)
     installation.ctl("m1", "drain", "192.0.2.2", "--reason", "after")
     installation.dns.expect_change(3, 4, 5, 6)
     # Every member keeps a copy, so restore that of a follower.
@@ -215,7 +238,8 @@ def test_rollback_restores_the_state_from_before_the_upgrade(installation: Insta
         installation.start(name, old_release)
         installation.ctl(first, "raft", "add-voter", name, cluster[name].address)
 
+    wait_for_same_answers(old_answers, installation.answers)
     installation.check_failover(2, 3, 4, 5)
     installation.wait_for_drains(leader, "before")
-    assert "critical" not in dict(installation.alerts(first))
+    open_state.assert_incident_stayed_open(old_answers, installation.pager.messages)
     assert "before" in old_release.ctl(cluster[first].socket, "events", "--since", "1h").stdout

@@ -11,6 +11,8 @@ import pytest
 from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import BindSetup
 from tests.system.servers.named import StartNamed
+from tests.system.upgrades import open_state
+from tests.system.upgrades.api_answers import Answers, read_answers, wait_for_same_answers
 from tests.system.upgrades.releases import DOCUMENTED_RELEASES, Release, extract_release
 from tests.system.upgrades.steps import read_overrides, run_ctl_with_retries
 from tests.system.upgrades.witnesses import DnsHistory, Pager
@@ -36,6 +38,9 @@ class Installation:
         self.daemon.endpoints[5].up()
         self.dns.expect_change(*last_octets, 6)
 
+    def answers(self) -> Answers | None:
+        return read_answers(self.daemon.socket)
+
     def drain_reasons(self) -> set[str]:
         return {override["reason"] for override in read_overrides(self.daemon.socket)}
 
@@ -45,9 +50,16 @@ class Installation:
         return {alert["kind"] for alert in attention if alert["severity"] != "info"}
 
 
+@pytest.fixture
+def names_toml() -> str:
+    """The names besides www. A test overrides this with a parameter."""
+    return ""
+
+
 @pytest.fixture(params=DOCUMENTED_RELEASES)
 def installation(
     request: pytest.FixtureRequest,
+    names_toml: str,
     start_named: StartNamed,
     tmp_path: Path,
     tmp_path_factory: pytest.TempPathFactory,
@@ -55,12 +67,13 @@ def installation(
     """A running instance of an earlier release, in which the first endpoint is drained."""
     release = extract_release(request.param, tmp_path_factory.getbasetemp())
     bind = BindSetup(tmp_path, start_named)
+    open_state.create_unmanaged_record(bind)
     with (
         closing(Pager()) as pager,
         closing(DnsHistory(bind.named, WWW)) as dns,
         closing(DaemonHarness(tmp_path, endpoints=6, publisher=bind.toml)) as daemon,
     ):
-        daemon.more = f"port = 0\n{pager.toml}"
+        daemon.more = f"port = 0\n{pager.toml}{names_toml}"
         daemon.configure()
         daemon.start(release=release)
         dns.begin_with(1, 2, 3, 4, 5, 6)
@@ -87,10 +100,14 @@ def test_upgrade_keeps_drains_and_failover_without_an_alert(installation: Instal
     assert installation.pager.pages() == set()
 
 
-def test_rollback_restores_the_state_from_before_the_upgrade(installation: Installation) -> None:
+@pytest.mark.parametrize("names_toml", [open_state.NAMES_TOML], ids=["open-state"])
+def test_upgrade_and_rollback_keep_all_that_is_open(installation: Installation) -> None:
     daemon, old_release = installation.daemon, installation.old_release
+    old_ctl = partial(run_ctl_with_retries, partial(old_release.ctl, daemon.socket))
+    old_answers = open_state.reject_and_settle(installation.answers, old_ctl)
     assert daemon.stop() == 0
     daemon.start()
+    wait_for_same_answers(old_answers, installation.answers)
     run_ctl_with_retries(daemon.ctl, "drain", "192.0.2.2", "--reason", "after")
     installation.dns.expect_change(3, 4, 5, 6)
 
@@ -103,12 +120,12 @@ def test_rollback_restores_the_state_from_before_the_upgrade(installation: Insta
     daemon.start(release=old_release)
 
     installation.dns.expect_change(2, 3, 4, 5, 6)
+    wait_for_same_answers(old_answers, installation.answers)
     installation.check_failover(2, 3, 4, 5)
-    assert installation.drain_reasons() == {"before"}
     # The history from before the upgrade and from after the rollback remains readable.
     result = old_release.ctl(daemon.socket, "events", "--since", "1h")
     assert '(reason "before")' in result.stdout, result.stderr
     assert "added 192.0.2.2" in result.stdout
     assert "the history has a gap" in result.stderr
-    assert installation.alert_kinds() == set()
-    assert installation.pager.pages() == set()
+    assert installation.pager.pages() == {("t1", open_state.INCIDENT_TITLE)}
+    open_state.assert_incident_stayed_open(old_answers, installation.pager.messages)
