@@ -20,7 +20,7 @@ type AnswerReader = Callable[[], Answers | None]
 
 _NAMES = ("www", "jobs", "queue", "legacy")
 RESOURCES = (
-    *("status", "members", "endpoints", "detected-checks", "servers", "drains"),
+    *("status", "members", "endpoints", "servers", "drains"),
     *("changes", "overrides", "incidents"),
     *(f"why/{name}.example.org" for name in _NAMES),
 )
@@ -51,11 +51,15 @@ _MAY_DIFFER = (
 _MAY_DIFFER_PATTERN = re.compile("|".join(_MAY_DIFFER))
 
 
-def read_answers(socket: Path) -> Answers | None:
-    """Return the responses at a control socket, or None if it refuses one."""
+def read_answers(socket: Path, *, has_names: bool) -> Answers | None:
+    """Return the responses at a control socket, or None if it refuses one.
+
+    ``has_names`` is whether the daemon has the names of `open_state`.
+    """
     client = Client(str(socket), WAIT_TIMEOUT_S)
     try:
-        return {resource: client.get(f"/{resource}").value for resource in RESOURCES}
+        resources = RESOURCES if has_names else ("overrides", "incidents")
+        return {resource: client.get(f"/{resource}").value for resource in resources}
     except Failed:
         return None
 

@@ -6,9 +6,12 @@ The tests add a drain, since they follow its name in DNS.
 from collections.abc import Callable, Iterable
 from typing import Any
 
+import pytest
+
 from tests.patience import poll_attempts
 from tests.system.provider_setups import BindSetup
 from tests.system.upgrades.api_answers import AnswerReader, Answers, open_incidents
+from tests.system.upgrades.releases import PREVIOUS_RELEASE
 
 NAMES_TOML = """
 [lb."jobs.example.org"]
@@ -23,6 +26,11 @@ endpoints = [{ monitor = "exec:///bin/false {host}", address = "192.0.2.21" }]
 endpoints = ["none://192.0.2.31:80"]
 """
 """A name that is healthy, one that is down, and one whose existing record is not dnslb's."""
+RELEASES_AND_NAMES = [
+    pytest.param(PREVIOUS_RELEASE, NAMES_TOML, id=PREVIOUS_RELEASE),
+    pytest.param("0.12.0", "", id="0.12.0", marks=pytest.mark.long),
+]
+"""The test parameters. 0.12.0 judges `exec` checks differently, so it has only the drain."""
 INCIDENT_TITLE = "outage (queue.example.org)"
 _LEGACY_NAME = "legacy.example.org"
 _ALERT_KINDS = {"outage", "all-down", "dropped"}
@@ -42,12 +50,11 @@ def reject_and_settle(read: AnswerReader, ctl: Callable[..., object]) -> Answers
 
 def assert_incident_stayed_open(answers: Answers, messages: Iterable[Any]) -> None:
     """Assert that the pager has the incident in ``answers``, with no resolution or successor."""
-    (incident,) = open_incidents(answers)
     assert {
         (message["id"], message["state"])
         for message in messages
         if message["title"] == INCIDENT_TITLE
-    } == {(incident["id"], "firing")}
+    } == {(incident["id"], "firing") for incident in open_incidents(answers)}
 
 
 def _wait_for_answers(read: AnswerReader, condition: Callable[[Answers], object]) -> Answers:

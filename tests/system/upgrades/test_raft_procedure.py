@@ -42,6 +42,7 @@ class Installation:
     old_release: Release
     dns: DnsHistory
     pager: Pager
+    has_names: bool
 
     def ctl(self, name: str, *argv: str) -> None:
         run_ctl_with_retries(ctl_runner_for(self.cluster, name), *argv)
@@ -64,7 +65,7 @@ class Installation:
         self.dns.expect_change(*last_octets, 6)
 
     def answers(self) -> Answers | None:
-        return read_answers(self.cluster[self.cluster.leader()].socket)
+        return read_answers(self.cluster[self.cluster.leader()].socket, has_names=self.has_names)
 
     def alerts(self, name: str) -> set[tuple[str, str]]:
         attention = self.cluster.status(name)["attention"]
@@ -118,7 +119,7 @@ def installation(
             member_host.release = release
         cluster.bootstrap()
         dns.begin_with(1, 2, 3, 4, 5, 6)
-        installation = Installation(cluster, release, dns, pager)
+        installation = Installation(cluster, release, dns, pager, bool(names_toml))
         installation.ctl("m2", "drain", "192.0.2.1", "--reason", "before")
         dns.expect_change(2, 3, 4, 5, 6)
         yield installation
@@ -201,11 +202,18 @@ def test_upgraded_member_pages_without_a_majority_and_can_be_put_back(
     assert "cannot load" not in cluster["m3"].log
 
 
-@pytest.mark.parametrize("names_toml", [open_state.NAMES_TOML], ids=["open-state"])
-def test_upgrade_and_rollback_keep_all_that_is_open(installation: Installation) -> None:
+@pytest.mark.parametrize(
+    ("installation", "names_toml"), open_state.RELEASES_AND_NAMES, indirect=["installation"]
+)
+def test_upgrade_and_rollback_keep_all_that_is_open(
+    installation: Installation, names_toml: str
+) -> None:
     cluster, old_release = installation.cluster, installation.old_release
     old_ctl = partial(installation.ctl, "m1")
-    old_answers = open_state.reject_and_settle(installation.answers, old_ctl)
+    if names_toml:
+        old_answers = open_state.reject_and_settle(installation.answers, old_ctl)
+    else:
+        old_answers = {"overrides": [{"kind": "drain", "reason": "before"}], "incidents": []}
     installation.restart("m3", None)
     stopped_at = time.monotonic()
     installation.restart("m2", None)
@@ -241,5 +249,7 @@ def test_upgrade_and_rollback_keep_all_that_is_open(installation: Installation) 
     wait_for_same_answers(old_answers, installation.answers)
     installation.check_failover(2, 3, 4, 5)
     installation.wait_for_drains(leader, "before")
+    critical_kinds = {kind for level, kind in installation.alerts(first) if level == "critical"}
+    assert critical_kinds <= ({"outage", "all-down"} if names_toml else set())
     open_state.assert_incident_stayed_open(old_answers, installation.pager.messages)
     assert "before" in old_release.ctl(cluster[first].socket, "events", "--since", "1h").stdout

@@ -12,7 +12,12 @@ from tests.system.harness import DaemonHarness
 from tests.system.provider_setups import BindSetup
 from tests.system.servers.named import StartNamed
 from tests.system.upgrades import open_state
-from tests.system.upgrades.api_answers import Answers, read_answers, wait_for_same_answers
+from tests.system.upgrades.api_answers import (
+    Answers,
+    open_incidents,
+    read_answers,
+    wait_for_same_answers,
+)
 from tests.system.upgrades.releases import DOCUMENTED_RELEASES, Release, extract_release
 from tests.system.upgrades.steps import read_overrides, run_ctl_with_retries
 from tests.system.upgrades.witnesses import DnsHistory, Pager
@@ -30,6 +35,7 @@ class Installation:
     old_release: Release
     dns: DnsHistory
     pager: Pager
+    has_names: bool
 
     def check_failover(self, *last_octets: int) -> None:
         """Check that the last endpoint leaves DNS when it fails, and returns when it recovers."""
@@ -39,7 +45,7 @@ class Installation:
         self.dns.expect_change(*last_octets, 6)
 
     def answers(self) -> Answers | None:
-        return read_answers(self.daemon.socket)
+        return read_answers(self.daemon.socket, has_names=self.has_names)
 
     def drain_reasons(self) -> set[str]:
         return {override["reason"] for override in read_overrides(self.daemon.socket)}
@@ -80,7 +86,7 @@ def installation(
         old_ctl = partial(release.ctl, daemon.socket)
         run_ctl_with_retries(old_ctl, "drain", "192.0.2.1", "--reason", "before")
         dns.expect_change(2, 3, 4, 5, 6)
-        yield Installation(daemon, release, dns, pager)
+        yield Installation(daemon, release, dns, pager, bool(names_toml))
 
 
 def test_upgrade_keeps_drains_and_failover_without_an_alert(installation: Installation) -> None:
@@ -100,11 +106,18 @@ def test_upgrade_keeps_drains_and_failover_without_an_alert(installation: Instal
     assert installation.pager.pages() == set()
 
 
-@pytest.mark.parametrize("names_toml", [open_state.NAMES_TOML], ids=["open-state"])
-def test_upgrade_and_rollback_keep_all_that_is_open(installation: Installation) -> None:
+@pytest.mark.parametrize(
+    ("installation", "names_toml"), open_state.RELEASES_AND_NAMES, indirect=["installation"]
+)
+def test_upgrade_and_rollback_keep_all_that_is_open(
+    installation: Installation, names_toml: str
+) -> None:
     daemon, old_release = installation.daemon, installation.old_release
     old_ctl = partial(run_ctl_with_retries, partial(old_release.ctl, daemon.socket))
-    old_answers = open_state.reject_and_settle(installation.answers, old_ctl)
+    if names_toml:
+        old_answers = open_state.reject_and_settle(installation.answers, old_ctl)
+    else:
+        old_answers = {"overrides": [{"kind": "drain", "reason": "before"}], "incidents": []}
     assert daemon.stop() == 0
     daemon.start()
     wait_for_same_answers(old_answers, installation.answers)
@@ -127,5 +140,7 @@ def test_upgrade_and_rollback_keep_all_that_is_open(installation: Installation) 
     assert '(reason "before")' in result.stdout, result.stderr
     assert "added 192.0.2.2" in result.stdout
     assert "the history has a gap" in result.stderr
-    assert installation.pager.pages() == {("t1", open_state.INCIDENT_TITLE)}
+    assert installation.alert_kinds() == ({"outage", "all-down"} if names_toml else set())
+    titles = {incident["title"] for incident in open_incidents(old_answers)}
+    assert {title for _, title in installation.pager.pages()} == titles
     open_state.assert_incident_stayed_open(old_answers, installation.pager.messages)
