@@ -2,6 +2,7 @@
 
 import itertools
 from dataclasses import replace
+from itertools import pairwise
 
 import pytest
 
@@ -200,15 +201,33 @@ def test_only_the_plain_get_counts_if_one_failure_decides():
 
 @pytest.mark.parametrize("has_passed", [False, True])
 @pytest.mark.parametrize("check", [HTTPS, API])
-@pytest.mark.parametrize("refusal", [400, 401, 403, 405])
+@pytest.mark.parametrize("refusal", [401, 403, 405])
 def test_address_gets_one_refusal_in_eleven_minutes(refusal, check, has_passed):
     sim = CacheSim(30, check=check).settled() if has_passed else CacheSim(30, check=check)
     times = sim.run(2100, query=refusal).query_times
-    assert DOWN not in sim.ever_voted()
     assert len(times) >= 3
     assert min(gaps(times)) >= REFUSAL_GAP_S
     assert DOWN not in sim.ever_voted()
     assert not sim.schedule.probes[sim.pages[0]].website.budget.limiter_status(sim.now)
+
+
+@pytest.mark.parametrize("has_passed", [False, True])
+@pytest.mark.parametrize("name_count", [1, 30])
+def test_address_gets_two_bad_requests_in_eleven_minutes(name_count, has_passed):
+    sim = CacheSim(name_count).settled() if has_passed else CacheSim(name_count)
+    times = sim.run(2100, query=400).query_times
+    assert len(times) >= 4
+    assert min(map(sum, pairwise(gaps(times)))) >= REFUSAL_GAP_S
+    assert DOWN not in sim.ever_voted()
+
+
+def test_first_website_with_a_bad_request_does_not_hide_the_failure_of_the_others():
+    sim = CacheSim(3)
+    first_name = min(sim.pages, key=lambda page: sim.schedule.probes[page].due_at).host_header
+    sim.query_by_name[first_name] = 400
+    sim.run(200).run(15, query=502)
+    down = [page for page in sim.pages if sim.schedule.probes[page].vote.value == DOWN]
+    assert len(down) == 2
 
 
 def test_restart_provokes_no_further_refusal():
