@@ -51,6 +51,14 @@ REGRESSION_FLEETS = {
     "the addresses of a server share the timeout of clear": Fleet(
         1, (_DEPLOY,), lag_s=35, is_dual_stack=True, is_named=False
     ),
+    "a slow secondary stops a deploy to a server that returns to its websites in batches": Fleet(
+        9774010,
+        (Step("break_service", target="s48"), Step("deploy", period=2)),
+        machines=3,
+        websites=50,
+        lag_s=35,
+        detects_checks=True,
+    ),
     "a deploy continues if it breaks a site just after a check": Fleet(
         1, (Step("deploy", target="s1", how="breaks"),)
     ),
