@@ -44,6 +44,7 @@ _MAY_DIFFER = (
     # What a process has observed or done since its start.
     r".*(endpoints|servers|attention)\[\d+\]\.since",
     r".*endpoints\[\d+\]\.(flaps|history|votes\..*\.history)",
+    r"status\.flapping",
     r".*changes\[\d\]\.created_at",
     r"status\.zones\[\d\]\.(last_read_at|last_success_at)",
     r"why/.*\.(plan_id|history.*)",
@@ -96,6 +97,9 @@ def _comparable(answers: Answers, incident_ids: set[str]) -> Answers:
         if key == "attention":
             # As the manual says, a rollback takes the new release's writes for outside changes.
             return [alert for alert in value if alert["kind"] != "drift-restored"]
+        if isinstance(value, str):
+            # This wording depends on whether the leader has seen the failure begin.
+            return value.replace("has been down since checks began", "failed")
         if isinstance(value, dict):
             return {name: select(name, item) for name, item in value.items()}
         return value
