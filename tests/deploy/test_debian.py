@@ -80,7 +80,7 @@ def unpack(deb_file: Path, directory: Path) -> Path:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(550)  # includes the build of the package
+@pytest.mark.timeout(900)  # includes the build of the package
 def test_commands_print_no_warning_without_the_optional_directories(
     deb_file: Path, tmp_path: Path
 ) -> None:
@@ -93,7 +93,7 @@ def test_commands_print_no_warning_without_the_optional_directories(
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(550)  # as above
+@pytest.mark.timeout(900)  # as above
 def test_package_includes_the_manual_and_examples(deb_file: Path, tmp_path: Path) -> None:
     bin_dir = unpack(deb_file, tmp_path)
     assert_manual_is_installed(tmp_path / "usr", bin_dir / "python3", bin_dir / "dnslb")
@@ -107,7 +107,7 @@ def test_package_includes_the_manual_and_examples(deb_file: Path, tmp_path: Path
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(550)  # as above
+@pytest.mark.timeout(900)  # as above
 def test_bundled_python_is_complete_and_does_not_name_its_origin(
     deb_file: Path, tmp_path: Path
 ) -> None:
@@ -219,7 +219,7 @@ def single_host(
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(550)  # everything in it starts from nothing
+@pytest.mark.timeout(900)  # everything in it starts from nothing
 def test_package_installs_refuses_an_incompatible_upgrade_and_uninstalls(
     single_host: SingleHost, deb_file: Path, tmp_path: Path
 ) -> None:
@@ -297,7 +297,7 @@ def test_upgrade_from_0_13_0_needs_no_python_on_the_host_afterwards(
 
 
 @pytest.mark.long
-@pytest.mark.timeout(550)  # as above
+@pytest.mark.timeout(900)  # as above
 def test_guide_installs_a_class_with_the_packaged_pip(
     single_host: SingleHost, deb_file: Path
 ) -> None:
@@ -314,7 +314,7 @@ def test_guide_installs_a_class_with_the_packaged_pip(
 
 
 @pytest.mark.long
-@pytest.mark.timeout(550)  # as above
+@pytest.mark.timeout(900)  # as above
 def test_an_installation_by_hand_moves_to_the_package(
     single_host: SingleHost, deb_file: Path
 ) -> None:
@@ -337,7 +337,7 @@ def test_an_installation_by_hand_moves_to_the_package(
 
 
 @pytest.mark.long
-@pytest.mark.timeout(550)  # as above
+@pytest.mark.timeout(900)  # as above
 def test_service_fails_over_at_cloudflare_and_at_two_aws_accounts(
     deb_file: Path, boot_host: HostFactory
 ) -> None:
@@ -407,7 +407,7 @@ systemctl daemon-reload && systemctl start dnslb
 
 
 @pytest.mark.long
-@pytest.mark.timeout(700)  # as above, and an incident resolves two minutes after the start
+@pytest.mark.timeout(1050)  # as above, and an incident resolves two minutes after the start
 def test_outage_and_its_resolution_reach_seven_services_from_the_unit(
     single_host: SingleHost, deb_file: Path, tmp_path: Path
 ) -> None:

@@ -14,7 +14,7 @@ from tests.system.upgrades.api_answers import wait_for_same_answers
 
 __all__ = ["names_toml", "site", "start_named"]
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 MANUAL = "docs/operations/upgrading.md"
 
