@@ -28,7 +28,7 @@ def check_upgrade_space(config: Config) -> None:
         measure = _raft_store_bytes
         purpose = "for a Raft member to start and, after an upgrade, to keep a copy for a rollback"
     try:
-        if not (size_bytes := call_with_timeout(lambda: measure(directory))):
+        if not (size_bytes := measure(directory)):
             return
         stats = call_with_timeout(lambda: os.statvfs(directory))
     except OSError as error:
@@ -48,7 +48,9 @@ def _state_file_conversion_bytes(directory: Path) -> int:
     """Return the space that the conversion of the state file needs, or 0 if none is due."""
     path = directory / STATE_FILE_NAME
     # Without a file, avoid the slow import of the code that reads it.
-    data = SlotFile(path).read() if exists(path) else None
+    if not call_with_timeout(lambda: exists(path)):
+        return 0
+    data = call_with_timeout(SlotFile(path).read)
     return _STATE_COPIES * len(data) if data is not None and has_earlier_format(data) else 0
 
 
@@ -58,5 +60,5 @@ def _raft_store_bytes(directory: Path) -> int:
     The state's format does not matter: SQLite needs free space at every start, and the running
     member's lock would keep us from reading it.
     """
-    paths = (directory / f"{DATABASE_NAME}{suffix}" for suffix in ("", "-wal"))
-    return sum(path.stat().st_size for path in paths if exists(path))
+    paths = [directory / f"{DATABASE_NAME}{suffix}" for suffix in ("", "-wal")]
+    return call_with_timeout(lambda: sum(path.stat().st_size for path in paths if exists(path)))
