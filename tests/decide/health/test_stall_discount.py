@@ -14,7 +14,7 @@ BALANCERS = [make_balancer(f"{label}.example.org", ADDRESS) for label in ("www",
 START = Now(0.0, 0.0, 0.0)
 STEPS = st.tuples(
     st.sampled_from([DOWN, DOWN, UNKNOWN, UP, "wait", "stall", "stall", "read", "reload"]),
-    st.sampled_from(BALANCERS),
+    st.sampled_from(range(len(BALANCERS))),
     st.integers(1, 9),
 )
 
@@ -25,7 +25,8 @@ def test_clocks_equal_those_that_discount_each_stall_at_once(steps):
     clocks = FailureClocks()
     expected = {}
     now = START
-    for step, lb, seconds in [*steps, *(("read", lb, 0) for lb in BALANCERS)]:
+    for step, index, seconds in [*steps, *(("read", index, 0) for index in range(len(BALANCERS)))]:
+        lb = BALANCERS[index]
         if step == "wait":
             now = now.advanced_by(seconds)
         elif step == "stall":
