@@ -4,7 +4,6 @@ import pytest
 from hypothesis import given, strategies as st
 
 from dnslb.decide.health.failure_clocks import FailureClock, FailureClocks
-from dnslb.model.balancers.monitor_list import without_schedule
 from dnslb.model.current_time import Now
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from tests.decide.controller_sim import make_balancer
@@ -48,7 +47,7 @@ def apply_vote(clocks_by_name, lb, vote, now):
     name = lb.name
     if vote == DOWN:
         new_clock = FailureClock(now.mono, now.wall, confirmed_mono=now.mono)
-        new_clock.failed_checks.add(without_schedule(lb.endpoints[0].monitor))
+        new_clock.failed_checks.add(lb.endpoints[0].monitor)
         clocks_by_name.setdefault(name, new_clock).resume(now)
     elif vote == UP:
         clocks_by_name.pop(name, None)
