@@ -37,7 +37,8 @@ def test_maintenance_outlasts_the_leader_and_the_name_pages_at_its_end(
     messages = tmp_path / "messages"
     messages.touch()
     receiver = tmp_path / "notify"
-    receiver.write_text(f"#!/bin/sh\n{{ cat; echo; }} >>{messages}\n")
+    # One write for each message, because several can arrive at once.
+    receiver.write_text(f'#!/bin/sh\nprintf "%s\\n" "$(cat)" >>{messages}\n')
     receiver.chmod(0o700)
     notify_toml = f'\n[notify]\ncommand = "{receiver}"\n'
     cluster = make_cluster(provider_toml=dns_setup.toml + notify_toml, endpoints=2)
