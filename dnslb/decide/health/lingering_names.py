@@ -4,10 +4,10 @@ Its object may only have been deleted and created again. If the checks restarted
 name that returns only briefly would never get a majority against a failed address.
 """
 
-import math
 from collections.abc import Callable, Collection
 from dataclasses import replace
 
+from dnslb.decide.health.name_waits import NameWaits
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.state.decision_settings import Settings
 
@@ -21,12 +21,12 @@ class LingeringNames:
     """The undeclared names that are still checked. Their results have no effect meanwhile."""
 
     def __init__(self) -> None:
-        self._expiry_by_name: dict[str, float] = {}
+        self._waits = NameWaits(LINGER_S)
 
     @property
     def due_mono(self) -> float:
         """The next expiry, at which `add_to` must be called even without new settings."""
-        return min(self._expiry_by_name.values(), default=math.inf)
+        return self._waits.due_mono
 
     def add_to(
         self,
@@ -37,20 +37,20 @@ class LingeringNames:
     ) -> Settings:
         """Return ``settings`` with `Settings.lingering` filled in, the newest name first."""
         old_lbs = (*old_settings.loadbalancers, *old_settings.lingering)
-        old_expiries = self._expiry_by_name
-        self._expiry_by_name = {}
         absent_lbs = [lb for lb in old_lbs if lb.table and lb.name not in settings.by_name]
         if not absent_lbs or settings.name_tables != old_settings.name_tables:
+            self._waits.set_names((), now_mono)
             return settings
         room = max(count_endpoints(old_lbs), _SPARE_ENDPOINTS)
         room -= count_endpoints(settings.loadbalancers)
         lingering = []
         for lb in absent_lbs:
-            expiry_mono = old_expiries.get(lb.name, now_mono + LINGER_S)
-            if now_mono < expiry_mono and owned(lb.name) and count_endpoints([lb]) <= room:
+            if self._waits.has_expired(lb.name, now_mono):
+                continue
+            if owned(lb.name) and count_endpoints([lb]) <= room:
                 room -= count_endpoints([lb])
-                self._expiry_by_name[lb.name] = expiry_mono
                 lingering.append(lb)
+        self._waits.set_names((lb.name for lb in lingering), now_mono)
         return replace(settings, lingering=tuple(lingering)) if lingering else settings
 
 

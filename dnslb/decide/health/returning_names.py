@@ -6,10 +6,10 @@ a source that does not declare the name therefore counts as having no result, an
 wait for it like any removed address (`removed_addresses.py`).
 """
 
-import math
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 
+from dnslb.decide.health.name_waits import NameWaits
 from dnslb.model.balancers.discovered_names import NameTable, table_of
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.names import plain_name
@@ -23,7 +23,7 @@ class ReturningNames:
     """The names that have just been declared, and have published addresses that are not listed."""
 
     def __init__(self) -> None:
-        self._expiry_by_name: dict[str, float] = {}
+        self._waits = NameWaits(SOURCE_WAIT_S)
         self._is_started = False
 
     def start(self) -> None:
@@ -33,7 +33,7 @@ class ReturningNames:
     @property
     def due_mono(self) -> float:
         """The next expiry, at which `add_to` must be called even without new settings."""
-        return min(self._expiry_by_name.values(), default=math.inf)
+        return self._waits.due_mono
 
     def add_to(
         self,
@@ -44,19 +44,18 @@ class ReturningNames:
     ) -> Settings:
         """Return ``settings`` with `LoadBalancer.late_sources` filled in."""
         if not (self._is_started and settings.name_tables):
-            self._expiry_by_name = {}
+            self._waits.set_names((), now_mono)
             return settings
         added_names = settings.by_name.keys() - old_settings.by_name.keys()
-        expiries = self._expiry_by_name | dict.fromkeys(added_names, now_mono + SOURCE_WAIT_S)
         waiting_lbs = {}
-        for name, expiry_mono in expiries.items():
+        for name in added_names | self._waits.names:
             lb = settings.by_name.get(name)
-            if lb is None or not lb.table or now_mono >= expiry_mono:
+            if lb is None or not lb.table or self._waits.has_expired(name, now_mono):
                 continue
             has_unlisted = set(owned(name)).difference(lb.addresses, lb.policy.fallback)
             if has_unlisted and (sources := _other_sources(lb, settings.name_tables)):
                 waiting_lbs[name] = replace(lb, late_sources=sources)
-        self._expiry_by_name = {name: expiries[name] for name in waiting_lbs}
+        self._waits.set_names(waiting_lbs, now_mono)
         if not waiting_lbs:
             return settings
         lbs = tuple(waiting_lbs.get(lb.name, lb) for lb in settings.loadbalancers)
