@@ -29,7 +29,7 @@ from dnslb.net.system.fd_limit_and_malloc import configure_malloc, raise_descrip
 from dnslb.net.system.file_io_timeouts import BackgroundCall
 from dnslb.net.system.log_queue import drain_stderr
 from dnslb.net.system.sdnotify import SystemdNotifier
-lazy from dnslb.daemon.unwritable_log import UnwritableLogWait
+lazy from dnslb.daemon.unwritable_log import UnwritableLogWait, resolve_earlier_page
 
 log = logging.getLogger(__name__)
 
@@ -129,11 +129,15 @@ async def _build_instance(
     """Build the instance. Return None if it is stopped while it waits for a writable Raft log."""
     build = partial(Instance, config, reloads=reloads)
     try:
-        return build()
+        instance = build()
     except LogNotWritable as error:
         if config.dry_run:
             raise
         wait = UnwritableLogWait(config, error, notifier)
+    else:
+        if config.raft is not None and not config.dry_run:
+            resolve_earlier_page(config, nursery)
+        return instance
     return await wait.run(build, stop_signals, nursery)
 
 

@@ -3,12 +3,14 @@
 Such a member cannot run, so the usual notifier does not exist. It must not exit either: nobody
 would be paged if it is the only member, or if the other members' disks are full too.
 
-Nothing can be stored about the incident. Its id is therefore the same in every process of this
-member, and a process that is stopped resolves it, since the next one would not know of it.
+No data can be stored about the incident, so its id is the same in every process of this member.
+An empty file, which usually fits on a full disk, tells the next process that the incident is open.
+Only if that file cannot be created does a process that is stopped resolve the incident.
 """
 
 import logging
 import math
+import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack
 from dataclasses import replace
@@ -21,6 +23,7 @@ from dnslb.config.tables.notify import NotifyConfig
 from dnslb.config.tables.receivers import Receiver
 from dnslb.control.metrics.server import HTTP_LIMITS, make_probe_handler
 from dnslb.daemon.instance import Instance
+from dnslb.election.state_directory import open_and_chown, read_stamp
 from dnslb.errors import LogNotWritable
 from dnslb.incidents.labels import label_of
 from dnslb.incidents.notification import Notification
@@ -40,6 +43,7 @@ RETRY_S = 5.0
 DELIVERY_RETRY_S = 10.0
 STOP_TIMEOUT_S = 4.0
 """How long a process that is stopped may take to resolve the incident."""
+MARKER_NAME = "log-was-unwritable"
 _NEXT_STEP = f"free disk space, or repair the disk; dnslb retries every {RETRY_S:g} s"
 
 
@@ -49,10 +53,7 @@ class UnwritableLogWait:
     def __init__(self, config: Config, error: LogNotWritable, systemd: SystemdNotifier) -> None:
         self._config = config
         self._systemd = systemd
-        self._summary = (
-            f"{config.instance_id} cannot write its Raft log, so it takes no part in the cluster: "
-            f"{error.reason}"
-        )
+        self._summary = f"{_describe_problem(config)}: {error.reason}"
 
     async def run(
         self, build: Callable[[], Instance], stop_signals: AsyncIterator[int], nursery: trio.Nursery
@@ -62,7 +63,9 @@ class UnwritableLogWait:
         The incident's resolution may still be retried in ``nursery`` afterwards.
         """
         log.critical("%s; %s", self._summary, _NEXT_STEP)
-        page = _Page(self._config, self._summary)
+        marker = _Marker(self._config)
+        page = _Page(self._config, self._summary, marker)
+        is_marked = marker.create()
         nursery.start_soon(page.run)
         with trio.CancelScope() as stop_scope:
             async with trio.open_nursery() as waiting:
@@ -77,6 +80,8 @@ class UnwritableLogWait:
             log.info("the Raft log is writable again")
             page.resolve()
             return instance
+        if is_marked:
+            return None
         page.resolve(
             f"{self._config.instance_id} has stopped; if the cause remains, a new incident follows"
         )
@@ -99,6 +104,19 @@ class UnwritableLogWait:
             await server.serve(listeners)
 
 
+def resolve_earlier_page(config: Config, nursery: trio.Nursery) -> None:
+    """Resolve the incident, if an earlier process of this member has left it open."""
+    marker = _Marker(config)
+    if marker.inherited_wall is not None:
+        page = _Page(config, _describe_problem(config), marker)
+        page.resolve()
+        nursery.start_soon(page.run)
+
+
+def _describe_problem(config: Config) -> str:
+    return f"{config.instance_id} cannot write its Raft log, so it takes no part in the cluster"
+
+
 def _log_request_error(error: Exception) -> None:
     log.error("internal error while handling a request", exc_info=error)
 
@@ -117,16 +135,46 @@ async def _cancel_on_signal(signals: AsyncIterator[int], scope: trio.CancelScope
     scope.cancel()
 
 
+class _Marker:
+    """The empty file that exists while the incident is open."""
+
+    def __init__(self, config: Config) -> None:
+        assert config.raft is not None
+        self._path = config.raft.directory / MARKER_NAME
+        stamp = read_stamp(self._path)
+        self.inherited_wall = None if stamp is None else stamp.modified_ns / 1e9
+        """When an earlier process created the file, if one did."""
+
+    def create(self) -> bool:
+        """Return whether the file exists now."""
+        if self.inherited_wall is not None:
+            return True
+        try:
+            os.close(open_and_chown(self._path, os.O_RDWR | os.O_CREAT))
+        except OSError as error:
+            log.warning("cannot create %s: %s", self._path, error.strerror)
+            return False
+        return True
+
+    def remove(self) -> None:
+        try:
+            self._path.unlink(missing_ok=True)
+        except OSError as error:
+            log.warning("cannot remove %s: %s", self._path, error.strerror)
+
+
 class _Page:
     """One critical incident, for every receiver without ``match``."""
 
-    def __init__(self, config: Config, summary: str) -> None:
+    def __init__(self, config: Config, summary: str, marker: _Marker) -> None:
         notify = config.notify or NotifyConfig()
         owner_id = config.owner_id or config.instance_id
         self._notify = replace(notify, installation=notify.installation or owner_id)
         self._instance_id = config.instance_id
+        self._marker = marker
+        since_wall = marker.inherited_wall or wall_s()
         self._alert = alert = StatusAlert(
-            "critical", Kind.STATE_DIRECTORY, config.instance_id, wall_s(), summary, _NEXT_STEP
+            "critical", Kind.STATE_DIRECTORY, config.instance_id, since_wall, summary, _NEXT_STEP
         )
         self._incident = Incident(
             id=digest(owner_id, alert.kind, alert.subject, "start"),
@@ -152,12 +200,14 @@ class _Page:
             for receiver in self._notify.receivers:
                 if not receiver.match:
                     nursery.start_soon(self._notify_receiver, receiver)
+        await self._resolved.wait()
+        self._marker.remove()
         self.done.set()
 
     async def _notify_receiver(self, receiver: Receiver) -> None:
         sender = Sender(self._notify, receiver, self._instance_id)
         message = Notification(self._incident, "firing", (self._alert,))
-        has_incident = False
+        has_incident = self._marker.inherited_wall is not None
         while self._resolution is None:
             if (pause_s := await _send(sender, message)) is None:
                 has_incident = True

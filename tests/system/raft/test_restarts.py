@@ -9,6 +9,7 @@ from pathlib import Path
 import httpx
 import pytest
 
+from dnslb.daemon.unwritable_log import MARKER_NAME
 from dnslb.model.state.failover_size import failover_bytes_max
 from dnslbctl.client import Failed, Refused
 from tests.patience import WAIT_TIMEOUT_S
@@ -158,8 +159,9 @@ def test_leader_fails_over_on_a_full_disk(
     assert "severity=critical" not in cluster["m1"].log
 
 
+@pytest.mark.parametrize("is_stopped_for_repair", [False, True])
 def test_member_that_cannot_write_its_log_at_its_start_pages_until_it_can(
-    make_cluster: MakeCluster, make_small_disk: MakeDisk
+    make_cluster: MakeCluster, make_small_disk: MakeDisk, is_stopped_for_repair: bool
 ) -> None:
     with closing(Pager()) as pager:
         cluster = make_cluster(provider_toml=pager.toml, size=1)
@@ -179,17 +181,22 @@ def test_member_that_cannot_write_its_log_at_its_start_pages_until_it_can(
         assert "m1 cannot write its Raft log" in page["text"]
         cluster.wait(lambda: probe_statuses(cluster, "m1") == [200, 503])
 
-        # The next process would not know of the incident.
+        # A restart does not remove the cause.
         assert cluster.stop("m1") == 0
-        wait_for_messages("firing", "resolved")
+        assert pager.messages == [page]
         cluster.start("m1")
-        wait_for_messages("firing", "resolved", "firing")
+        wait_for_messages("firing", "firing")
 
+        if is_stopped_for_repair:
+            assert cluster.stop("m1") == 0
         disk.remove_filler()
-        wait_for_messages("firing", "resolved", "firing", "resolved")
+        if is_stopped_for_repair:
+            cluster.start("m1")
+        wait_for_messages("firing", "firing", "resolved")
         assert {message["id"] for message in pager.messages} == {page["id"]}
         assert cluster.leader() == "m1"
         cluster.wait(lambda: probe_statuses(cluster, "m1") == [200, 200])
+        cluster.wait(lambda: not any(disk.external_path.rglob(MARKER_NAME)))
 
 
 def probe_statuses(cluster: Cluster, name: str) -> list[int]:
