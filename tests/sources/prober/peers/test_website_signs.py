@@ -27,15 +27,21 @@ def response(status: int, headers: str, body: str = "") -> CheckResponse:
     return CheckResponse(status, True, raw_data=f"{headers}\r\n\r\n{body}".encode())
 
 
-def static_file(age_s: int, body: str = "") -> CheckResponse:
+def static_file(body: str, age_s: int = 30 * DAY_S) -> CheckResponse:
     """Return a file as nginx serves it."""
     modified = int(time.time()) - age_s
     date = formatdate(modified, usegmt=True)
     return response(200, f'Last-Modified: {date}\r\nETag: "{modified:x}-2a"', body)
 
 
+def only_headers_of(file: CheckResponse) -> CheckResponse:
+    head = file.raw_data.removesuffix(file.body_prefix)
+    return file._replace(raw_data=head, received=b"HTTP/1.1 200 OK\r\n" + head)
+
+
 PAGE = response(200, "Content-Type: text/html")
-OLD_FILE = static_file(30 * DAY_S)
+ERROR_FILE = static_file("<title>Site Maintenance</title>")
+CONVERTED = static_file("<title>Our new shop</title>")
 STOPPED = None
 
 
@@ -67,72 +73,85 @@ class Website:
 def test_error_page_with_status_200_fails_each_time_until_the_application_returns() -> None:
     website = Website(PAGE, PAGE)
     for _ in range(2):
-        assert website.serve(OLD_FILE, PAGE, 21) == [DOWN, UP]
+        assert website.serve(ERROR_FILE, PAGE, 21) == [DOWN, UP]
         assert website.serve(PAGE, PAGE, 11) == [UP, UP]
 
 
 def test_error_page_on_all_servers_fails_only_the_one_that_keeps_it() -> None:
     website = Website(PAGE, PAGE)
-    website.serve(OLD_FILE, OLD_FILE)
+    website.serve(ERROR_FILE, ERROR_FILE)
     assert website.sim.schedule.counts.failed == 0
-    assert website.serve(OLD_FILE, PAGE) == [DOWN, UP]
+    assert website.serve(ERROR_FILE, PAGE) == [DOWN, UP]
 
 
 def test_failure_outlasts_a_restart_but_not_learn() -> None:
     memory = WebsiteMemory({}, {})
-    Website(PAGE, PAGE, memory=memory).serve(OLD_FILE, PAGE)
-    restarted = Website(OLD_FILE, PAGE, memory=memory)
+    Website(PAGE, PAGE, memory=memory).serve(ERROR_FILE, PAGE)
+    restarted = Website(ERROR_FILE, PAGE, memory=memory)
     assert next(votes for _, votes, is_complete in restarted.sim.reports if is_complete)[0] != UP
     assert restarted.initial_votes == [DOWN, UP]
-    assert Website(OLD_FILE, PAGE, memory=memory, generation=1).initial_votes == [UP, UP]
+    assert Website(ERROR_FILE, PAGE, memory=memory, generation=1).initial_votes == [UP, UP]
     restarted.serve(PAGE, PAGE)
-    assert Website(OLD_FILE, PAGE, memory=memory).initial_votes == [UP, UP]
+    assert Website(ERROR_FILE, PAGE, memory=memory).initial_votes == [UP, UP]
 
 
 def test_failure_of_the_other_server_is_no_recovery() -> None:
     memory = WebsiteMemory({}, {})
     website = Website(PAGE, PAGE, memory=memory)
-    website.serve(OLD_FILE, PAGE)
-    assert website.serve(OLD_FILE, STOPPED) == [DOWN, DOWN]
-    restarted = Website(OLD_FILE, STOPPED, memory=memory)
+    website.serve(ERROR_FILE, PAGE)
+    assert website.serve(ERROR_FILE, STOPPED) == [DOWN, DOWN]
+    restarted = Website(ERROR_FILE, STOPPED, memory=memory)
     assert restarted.initial_votes == [DOWN, DOWN]
-    assert restarted.serve(OLD_FILE, PAGE) == [DOWN, UP]
+    assert restarted.serve(ERROR_FILE, PAGE) == [DOWN, UP]
 
 
-def test_converted_website_passes_when_the_other_server_fails() -> None:
+def test_error_page_that_all_servers_show_passes_when_the_other_server_fails() -> None:
     memory = WebsiteMemory({}, {})
     website = Website(PAGE, PAGE, memory=memory)
-    website.serve(OLD_FILE, PAGE)
-    assert website.serve(OLD_FILE, OLD_FILE) == [UP, UP]
-    assert website.serve(OLD_FILE, STOPPED) == [UP, DOWN]
-    assert Website(OLD_FILE, STOPPED, memory=memory).initial_votes == [UP, DOWN]
+    website.serve(ERROR_FILE, PAGE)
+    assert website.serve(ERROR_FILE, ERROR_FILE) == [UP, UP]
+    assert website.serve(ERROR_FILE, STOPPED) == [UP, DOWN]
+    assert Website(ERROR_FILE, STOPPED, memory=memory).initial_votes == [UP, DOWN]
 
 
-def test_static_mirror_passes() -> None:
-    assert Website(OLD_FILE, PAGE).initial_votes == [UP, UP]
+def test_standby_that_has_always_apologized_passes() -> None:
+    assert Website(ERROR_FILE, PAGE).initial_votes == [UP, UP]
 
 
-def test_newly_deployed_file_passes() -> None:
+@pytest.mark.parametrize("age_s", [5, 30 * DAY_S])
+@pytest.mark.parametrize(("title", "vote"), [("Our new shop", UP), ("Back soon", DOWN)])
+def test_only_an_error_page_fails_whatever_the_age_of_the_file(title, vote, age_s) -> None:
+    page = response(200, "Content-Type: text/html", "<title>Shop</title>")
+    file = static_file(f"<title>{title}</title>", age_s)
+    assert Website(page, page).serve(file, page) == [vote, UP]
+
+
+def test_converted_website_may_keep_a_word_of_the_applications_title() -> None:
+    page = response(200, "Content-Type: text/html", "<title>Boiler maintenance</title>")
+    file = static_file("<title>Home | Boiler Maintenance</title>")
+    assert Website(page, page).serve(file, page) == [UP, UP]
+
+
+def test_converted_website_replaces_an_error_page() -> None:
     website = Website(PAGE, PAGE)
-    website.serve(PAGE, PAGE, 3600)
-    assert website.serve(static_file(300), PAGE) == [UP, UP]
-    assert website.serve(OLD_FILE, PAGE) == [UP, UP]
+    assert website.serve(ERROR_FILE, PAGE) == [DOWN, UP]
+    assert website.serve(CONVERTED, PAGE) == [UP, UP]
 
 
-@pytest.mark.parametrize("initial", [OLD_FILE, PAGE], ids=["static", "converted"])
+def test_file_whose_text_has_not_arrived_changes_nothing() -> None:
+    website = Website(PAGE, PAGE)
+    assert website.serve(only_headers_of(ERROR_FILE), PAGE) == [UP, UP]
+    assert website.serve(ERROR_FILE, PAGE) == [DOWN, UP]
+    assert website.serve(only_headers_of(ERROR_FILE), PAGE) == [DOWN, UP]
+
+
+@pytest.mark.parametrize("initial", [ERROR_FILE, PAGE], ids=["static", "converted"])
 def test_static_website_passes_when_its_maintenance_ends_first(initial, monkeypatch) -> None:
     monkeypatch.setattr(history, "STATIC_FILE_ALERT_S", 600)
     website = Website(initial, initial)
-    website.serve(OLD_FILE, OLD_FILE, 660 if initial is PAGE else 60)
+    website.serve(ERROR_FILE, ERROR_FILE, 660 if initial is PAGE else 60)
     website.serve(PAGE, PAGE)
-    assert website.serve(OLD_FILE, PAGE) == [UP, UP]
-
-
-@pytest.mark.parametrize(("title", "vote"), [("Shop", UP), ("Back soon", DOWN)])
-def test_old_file_passes_if_it_has_the_title_of_the_applications_page(title, vote) -> None:
-    page = response(200, "Content-Type: text/html", "<title>Shop</title>")
-    old_file = static_file(30 * DAY_S, f"<title>{title}</title>")
-    assert Website(page, page).serve(old_file, page) == [vote, UP]
+    assert website.serve(ERROR_FILE, PAGE) == [UP, UP]
 
 
 def test_stale_copy_passes() -> None:

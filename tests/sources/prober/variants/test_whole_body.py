@@ -106,3 +106,18 @@ async def test_check_that_waits_for_the_end_reports_how_the_response_ends(
     result = await http.check(monitor, services=OneOffCheckServices(None, reads_to_end=True))
 
     assert result.response.ending == ending
+
+
+async def test_check_that_waits_for_the_end_keeps_text_beyond_the_first_read(nursery):
+    body = b"x" * 9000 + b"<h1>Back soon</h1>"
+
+    async def respond(stream):
+        await stream.receive_some()
+        await stream.send_all(OK + b"\r\n" + body)
+
+    (listener,) = await nursery.start(partial(trio.serve_tcp, respond, 0, host="127.0.0.1"))
+    monitor = Monitor("http", "127.0.0.1", listener.socket.getsockname()[1], "/")
+
+    result = await http.check(monitor, services=OneOffCheckServices(None, reads_to_end=True))
+
+    assert result.response.body_prefix == body

@@ -5,17 +5,18 @@ A static file or a proxy's 404 may be what a server is meant to return. A sign t
 installation:
 
     the same request has passed twice without it      a standby that is a static mirror
-    a file is older than the first of those passes,   a website that is converted to files one
-    or older than a day                               server at a time; a page cache in files
-    a file lacks the title of the application's page  such a conversion, with older files
+    a file reads like an error page (`error_pages`)   a website that is converted to files one
+                                                      server at a time; a page cache in files
     it has not been accepted during the past day      the end of a maintenance page
 
-A sign that does not count is *accepted*. So is one that no other server has outdone for a day.
+A sign that does not count is *accepted*. So is one that no other server has outdone for a day. A
+file that has not been read to its end changes nothing; `whole_body` makes a later check do that.
 """
 
 from dataclasses import dataclass
 
 from dnslb.model.checks.response_origin import STATIC_FILE_ALERT_S
+from dnslb.sources.prober.scheduling.peers.error_pages import is_error_page, title_of
 from dnslb.sources.prober.scheduling.peers.signs import Observation
 from dnslb.sources.prober.scheduling.probe import NEVER
 
@@ -38,7 +39,6 @@ class SignHistory:
     _request: object = None
     """Identifies the form of the request to which the next fields apply."""
     _absent_count: int = 0
-    _first_absent_at: float = NEVER
     _accepted_at: float = -NEVER
     _usual_title: bytes = b""
 
@@ -49,26 +49,36 @@ class SignHistory:
         if request != self._request:
             # A cache may answer the plain request, and the application the one with a query.
             self._request = request
-            self._absent_count, self._first_absent_at, self._accepted_at = 0, NEVER, -NEVER
+            self._absent_count, self._accepted_at = 0, -NEVER
+        page = observation.page
         if not observation.is_shown:
             self.shown_since = NEVER
             self.absent_at = started_at
             self._absent_count += 1
-            self._usual_title = observation.title or self._usual_title
-            self._first_absent_at = min(self._first_absent_at, started_at)
-        elif observation.sign.needs_change and not self._may_be_failure(observation, now):
-            self.shown_since = NEVER
-            self._accepted_at = now
-        elif self.shown_since == NEVER:
-            self.shown_since = self.counted_at = now
+            if page is not None:
+                self._usual_title = title_of(page.body_prefix) or self._usual_title
+        elif observation.sign.needs_change and not self._is_new(now):
+            self._accept(now)
+        elif page is None:
+            self._count(now)
+        elif page.ending != "unread":
+            if is_error_page(page.body_prefix, self._usual_title):
+                self._count(now)
+            else:
+                self._accept(now)
 
-    def _may_be_failure(self, observation: Observation, now: float) -> bool:
-        if observation.title and observation.title == self._usual_title:
-            return False
+    def _is_new(self, now: float) -> bool:
         if self.shown_since != NEVER:
             return now - self.counted_at < STATIC_FILE_ALERT_S
         return (
             self._absent_count >= _ABSENT_COUNT_MIN
-            and observation.age_s > min(now - self._first_absent_at, STATIC_FILE_ALERT_S)
             and now - self._accepted_at >= STATIC_FILE_ALERT_S
         )
+
+    def _accept(self, now: float) -> None:
+        self.shown_since = NEVER
+        self._accepted_at = now
+
+    def _count(self, now: float) -> None:
+        if self.shown_since == NEVER:
+            self.shown_since = self.counted_at = now

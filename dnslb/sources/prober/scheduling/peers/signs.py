@@ -7,8 +7,6 @@ An expired certificate of an unverified https check counts only if it covers the
 pages are those of nginx, Apache, HAProxy and Traefik, which appear after a lost route.
 """
 
-import math
-import re
 from collections.abc import Iterator
 from enum import Enum
 from http import HTTPStatus
@@ -16,17 +14,15 @@ from typing import NamedTuple
 
 from dnslb.model.checks.check_failure_reason import EXPIRED_NOTICE, Reason
 from dnslb.model.checks.monitor import Monitor
-from dnslb.model.checks.response_origin import parse_http_date
-from dnslb.net.clock import wall_s
 from dnslb.sources.prober.checks.service_base import TlsPass
 from dnslb.sources.prober.checks.services.smtp import BrokenTlsPass
+from dnslb.sources.prober.checks.web.codec import CheckResponse
 from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.result import CheckResult
 
 _LEARN_ADVICE = "if that is intended, run dnslbctl learn for this name"
 _TRAEFIK_NOT_FOUND = b"404 page not found"
 """Traefik's response without a route. Applications in Go may send the same."""
-_TITLE_RE = re.compile(rb"<title>([^<]{1,200})</title>", re.IGNORECASE)
 _STOCK_PAGE_TYPES = ("text/html", "text/plain")
 
 
@@ -36,7 +32,7 @@ class Sign(Enum):
     EXPIRED_CERTIFICATE = Reason("certificate-expired", ", but another server's has not")
     BROKEN_STARTTLS = Reason("other", "STARTTLS is offered and fails, but works on another server")
     STATIC_FILE = Reason(
-        "other", f"a static file has replaced the application's page; {_LEARN_ADVICE}"
+        "other", f"a static error page has replaced the application's page; {_LEARN_ADVICE}"
     )
     PROXY_ERROR_PAGE = Reason(
         "other", f"the proxy's own 404 has replaced the application's; {_LEARN_ADVICE}"
@@ -53,10 +49,8 @@ class Observation(NamedTuple):
 
     sign: Sign
     is_shown: bool
-    age_s: float = math.inf
-    """For how long the server has had what it shows, such as a file."""
-    title: bytes = b""
-    """The title of the page, if that part of it has arrived."""
+    page: CheckResponse | None = None
+    """The response, if the sign depends on its text."""
 
 
 def observe(monitor: Monitor, result: CheckResult) -> Iterator[Observation]:
@@ -85,14 +79,8 @@ def _observe_website(monitor: Monitor, success: HttpSuccess) -> Iterator[Observa
 
 def _observe_page(success: HttpSuccess) -> Iterator[Observation]:
     origin = success.origin_sign
-    match = _TITLE_RE.search(success.response.body_prefix)
-    title = match[1].strip() if match else b""
-    if origin == "none":
-        yield Observation(Sign.STATIC_FILE, False, title=title)
-    elif origin == "file":
-        modified_wall = parse_http_date(success.response.headers.get("last-modified", ""))
-        if modified_wall is not None:
-            yield Observation(Sign.STATIC_FILE, True, wall_s() - modified_wall, title)
+    if origin in ("none", "file"):
+        yield Observation(Sign.STATIC_FILE, origin == "file", success.response)
 
 
 def _observe_not_found(success: HttpSuccess) -> Iterator[Observation]:

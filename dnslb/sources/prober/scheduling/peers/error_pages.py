@@ -1,0 +1,49 @@
+"""Recognizes an error or maintenance page by its heading. No I/O.
+
+With status 200, such a page has the same headers as a website that was converted to files, so only
+its words tell them apart. The heading is the title and the first ``h1``, or the start of a page
+that has neither. The rest is ignored, because menus and articles may mention anything.
+"""
+
+import html
+import re
+
+_SEARCHED_BYTES_MAX = 16 * 1024
+_HEADING_CHARS_MAX = 200
+_TITLE_RE = re.compile(rb"<title[^<>]*>([^<]{1,200})</title>", re.IGNORECASE)
+_FIRST_HEADING_RE = re.compile(rb"<h1[^<>]*>(.{1,500}?)</h1>", re.IGNORECASE | re.DOTALL)
+_CODE_START_RE = re.compile(rb"<(?:no)?script|<style", re.IGNORECASE)
+_TAG_RE = re.compile(r"<[^<>]*>")
+_FAILURE_WORDS = (
+    r"\berror\b|\b50[0-4]\b|maintenance|unavailable|\bsorry\b|went wrong|\bis down\b",
+    r"\bback (?:soon|shortly)\b|\bright back\b|\btemporarily\b|bad gateway|gateway time",
+    r"\bfehler\b|wartung|nicht (?:erreichbar|verfügbar)",
+    r"\berreur\b|indispon[ií][bv]|no disponible|\berro\b|\berrore\b",
+    r"mantenimiento|manutenção|manutenzione|onderhoud",
+    r"ошибка|недоступ|технические работы|维护|維護|错误|メンテナンス|エラー|점검",
+)
+_FAILURE_WORD_RE = re.compile("|".join(_FAILURE_WORDS))
+
+
+def title_of(page: bytes) -> bytes:
+    """Return the title of a page, if that part of it has arrived."""
+    match = _TITLE_RE.search(page)
+    return match[1] if match else b""
+
+
+def is_error_page(page: bytes, usual_title: bytes) -> bool:
+    """Return whether the heading reports a failure, with a word that the usual title lacks."""
+    return bool(_failure_words(_heading_of(page)) - _failure_words(usual_title))
+
+
+def _heading_of(page: bytes) -> bytes:
+    start = page[:_SEARCHED_BYTES_MAX]
+    match = _FIRST_HEADING_RE.search(start)
+    heading = title_of(start) + b" " + (match[1] if match else b"")
+    return heading.strip() or _CODE_START_RE.split(start)[0]
+
+
+def _failure_words(markup: bytes) -> set[str]:
+    text = html.unescape(_TAG_RE.sub(" ", markup.decode(errors="replace")))
+    words = " ".join(text.casefold().split())
+    return set(_FAILURE_WORD_RE.findall(words[:_HEADING_CHARS_MAX]))

@@ -1,0 +1,35 @@
+"""Only the heading of a page says whether it is an error page."""
+
+import pytest
+
+from dnslb.sources.prober.scheduling.peers.error_pages import is_error_page
+
+STYLE = "<style>" + ".error { color: red }" * 200 + "</style>"
+
+
+@pytest.mark.parametrize(
+    "page",
+    [
+        "<html>Sorry, we will be back soon</html>",
+        "<TITLE>502 Bad Gateway</TITLE>",
+        f"<title>Shop</title>{STYLE}<h1 class='big'>We&rsquo;ll be\n <em>right</em>&nbsp;back</h1>",
+        "<title>Wartungsarbeiten</title>",
+        "<title>网站维护中</title>",
+    ],
+)
+def test_heading_that_reports_a_failure(page):
+    assert is_error_page(page.encode(), b"Shop")
+
+
+@pytest.mark.parametrize(
+    "page",
+    [
+        "",
+        "<title>Terror in the deep</title>",
+        f"<title>Boilers</title>{STYLE}<nav>Maintenance</nav><h1>Welcome</h1><h1>Error</h1>",
+        "<title>App</title><noscript>Sorry, this needs JavaScript</noscript>",
+        "<div id='app' class='error'></div><script>console.error('Sorry')</script>",
+    ],
+)
+def test_failure_word_elsewhere_does_not_count(page):
+    assert not is_error_page(page.encode(), b"Shop")
