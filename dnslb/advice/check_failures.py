@@ -6,7 +6,8 @@ from typing import assert_never
 
 from dnslb.api.server_names import server_labels
 from dnslb.api.text import and_more, join_limited
-from dnslb.model.balancers.auto_checks import BAD_HOST_CODES, DetectionResult
+from dnslb.model.balancers.auto_checks.responses import BAD_HOST_CODES
+from dnslb.model.balancers.auto_checks.results import DetectionResult
 from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE, FailureCause, Reason
 from dnslb.model.grouping import group_pairs
 from dnslb.model.names import plain_name

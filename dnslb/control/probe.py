@@ -13,7 +13,7 @@ import trio
 from dnslb.api import messages
 from dnslb.api.server_names import explain_unknown_server
 from dnslb.errors import CommandRefused
-from dnslb.model.balancers.auto_checks import is_options_check
+from dnslb.model.balancers.auto_checks.kinds import is_options_check
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.views.status import ControllerStatus, EndpointView

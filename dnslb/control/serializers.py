@@ -23,7 +23,7 @@ from dnslb.control.scheduled_drains import scheduled_drain_messages
 from dnslb.control.served_records import served_dns_message
 from dnslb.control.windows import current_or_next_maintenance, maintenance_summary, window_entries
 from dnslb.model.address_endpoint_ids import to_endpoint_id
-from dnslb.model.balancers.auto_checks import is_infrequent_page_check
+from dnslb.model.balancers.auto_checks.rates import is_infrequent_page_check
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.checks.exec_check import EXEC, NOT_RUN_BY_AGENTS_TEXT
 from dnslb.model.checks.monitor import Monitor

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from dnslb.advice.response_origin import PassingCheck, checks_not_reaching_app, summarize_origins
-from dnslb.model.balancers.auto_checks import is_options_check
+from dnslb.model.balancers.auto_checks.kinds import is_options_check
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS
 from dnslb.model.views.status import ControllerStatus, LoadBalancerView
 from dnslb.model.votes.health import UP, Report

@@ -9,7 +9,8 @@ redirect is all that clients need from that server. The agents look the target u
 from collections import Counter
 
 from dnslb.decide.health.votes import VoteDetails
-from dnslb.model.balancers.auto_checks import StoredAutoCheck, is_page_status
+from dnslb.model.balancers.auto_checks.detected import StoredAutoCheck
+from dnslb.model.balancers.auto_checks.responses import is_page_status
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN

@@ -18,7 +18,7 @@ from collections.abc import Collection, Iterable
 
 from dnslb.incidents.problems import Problem
 from dnslb.incidents.website_results import WebsiteResults
-from dnslb.model.balancers.auto_checks import OUTAGE_COUNT, SAMPLE_COUNT
+from dnslb.model.balancers.auto_checks.rates import OUTAGE_COUNT, SAMPLE_COUNT
 from dnslb.model.current_time import Now
 from dnslb.model.state.notified_incidents import FailingServers
 

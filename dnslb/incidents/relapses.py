@@ -16,7 +16,7 @@ from dnslb.api.alert_key import AlertKey
 from dnslb.api.alert_kinds import Kind
 from dnslb.incidents.problems import Problem, fires
 from dnslb.incidents.recovery import RecoveryTimers
-from dnslb.model.balancers.auto_checks import OUTAGE_COUNT
+from dnslb.model.balancers.auto_checks.rates import OUTAGE_COUNT
 from dnslb.model.current_time import Now
 
 ALONE_S = 20.0

@@ -18,14 +18,14 @@ from typing import NamedTuple
 
 from dnslb.api.server_names import server_labels
 from dnslb.api.text import join_words, plural
-from dnslb.model.balancers.auto_checks import (
+from dnslb.model.balancers.auto_checks.kinds import is_website_check
+from dnslb.model.balancers.auto_checks.rates import (
     FULL_RATE_NAMES_MAX,
     INFREQUENT_PAGE_S,
     OUTAGE_COUNT,
     PAGE_S,
     SAMPLE_COUNT,
     first_checks_per_s,
-    is_website_check,
 )
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor
 from dnslb.model.current_time import Now

@@ -3,7 +3,8 @@
 import pytest
 
 from dnslb.advice.response_origin import PassingCheck, summarize_origins
-from dnslb.model.balancers.auto_checks import AutoCheck, expand_check, template_endpoint
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
+from dnslb.model.balancers.auto_checks.endpoints import expand_check, template_endpoint
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.response_origin import OriginNote
 from dnslb.sources.prober.checks.web.request_target import fill_unique_query

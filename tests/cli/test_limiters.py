@@ -12,7 +12,8 @@ from dnslb.cli.init.dns_queries import ExistingRecords
 from dnslb.cli.init.findings import findings_of
 from dnslb.cli.init.probes import web_probe
 from dnslb.cli.init.survey import SurveyedName, probe_names
-from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
+from dnslb.model.balancers.auto_checks.check_sets import checks_before_detection
+from dnslb.model.balancers.auto_checks.endpoints import template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.net.http.client import ClientResponse
 from dnslb.sources.prober.checks.web.trust_store import TrustStore

@@ -11,7 +11,7 @@ import pytest
 import trio
 
 from dnslb.errors import StoreError, StoreUncertain
-from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
+from dnslb.model.balancers.auto_checks.detected import AutoCheck, StoredAutoCheck
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import Approval, Override, Pause

@@ -3,7 +3,8 @@
 from dataclasses import replace
 
 from dnslb.control.probe import CHECKS_MAX, probe_endpoints
-from dnslb.model.balancers.auto_checks import AutoCheck, expand_check, template_endpoint
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
+from dnslb.model.balancers.auto_checks.endpoints import expand_check, template_endpoint
 from tests.doubles.operations import ep, make_lb_view, make_status
 
 ADDRESS = "192.0.2.1"

@@ -3,7 +3,8 @@
 from collections.abc import Mapping
 
 from dnslb.decide.events_and_actions import ReportArrived
-from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
+from dnslb.model.balancers.auto_checks.check_sets import checks_before_detection
+from dnslb.model.balancers.auto_checks.endpoints import template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.checks.check_failure_reason import SELF_SIGNED_NOTICE, Reason
 from dnslb.model.checks.monitor import Monitor

@@ -10,7 +10,8 @@ from dnslb.decide.events_and_actions import ReportArrived
 from dnslb.incidents import failing_servers
 from dnslb.incidents.incident_log import IncidentLog
 from dnslb.incidents.website_results import WebsiteResults
-from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
+from dnslb.model.balancers.auto_checks.check_sets import checks_before_detection
+from dnslb.model.balancers.auto_checks.endpoints import template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report

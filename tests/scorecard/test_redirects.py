@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from dnslb.model.balancers.auto_checks import OK_RANGES
+from dnslb.model.balancers.auto_checks.responses import OK_RANGES
 from dnslb.model.checks.monitor import Monitor
 from tests.scorecard import redirects
 from tests.scorecard.checks import CheckedServers

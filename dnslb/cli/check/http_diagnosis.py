@@ -5,7 +5,7 @@ responded, and why a server closed the connection.
 from dataclasses import replace
 
 from dnslb.advice.response_origin import PassingCheck
-from dnslb.model.balancers.auto_checks import is_website_check
+from dnslb.model.balancers.auto_checks.kinds import is_website_check
 from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.sources.prober.checks.diagnosis.protocol_mismatch import find_mismatch

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from dnslb.api.server_names import server_list
 from dnslb.api.text import join_limited
-from dnslb.model.balancers.auto_checks import website_host
+from dnslb.model.balancers.auto_checks.kinds import website_host
 from dnslb.model.balancers.host_names import SRV
 from dnslb.model.balancers.loadbalancer import EndpointSource, EndpointSpec, LoadBalancer
 from dnslb.model.checks.exec_check import EXEC

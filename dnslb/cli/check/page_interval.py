@@ -3,7 +3,8 @@
 import math
 
 from dnslb.api.text import join_limited
-from dnslb.model.balancers.auto_checks import needs_turns, with_auto_checks
+from dnslb.model.balancers.auto_checks.expansion import with_auto_checks
+from dnslb.model.balancers.auto_checks.rates import needs_turns
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.balancers.paced_urls import with_paced_urls
 

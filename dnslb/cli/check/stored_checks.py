@@ -17,7 +17,7 @@ from dnslb.cli.framework.control_client import (
 )
 from dnslb.config.config import Config
 from dnslb.errors import CommandRefused, LocalError
-from dnslb.model.balancers.auto_checks import AutoCheck, is_applicable
+from dnslb.model.balancers.auto_checks.detected import AutoCheck, is_applicable
 from dnslb.sources.prober.agent_memory import AgentMemory
 
 _WAIT_S_MAX = 3.0

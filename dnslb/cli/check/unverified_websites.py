@@ -3,15 +3,10 @@
 from collections.abc import Mapping, Sequence
 
 from dnslb.advice.check_failures import describe_untrusted, untrusted_advice
-from dnslb.model.balancers.auto_checks import (
-    AutoCheck,
-    DetectionResult,
-    as_https,
-    detect_check,
-    detection_checks,
-    detection_result,
-    with_unverified,
-)
+from dnslb.model.balancers.auto_checks.detected import AutoCheck, as_https
+from dnslb.model.balancers.auto_checks.detection import detect_check
+from dnslb.model.balancers.auto_checks.endpoints import detection_checks, with_unverified
+from dnslb.model.balancers.auto_checks.results import DetectionResult, detection_result
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.checks.check_failure_reason import CERTIFICATE_ERROR_KINDS, Reason
 from dnslb.model.checks.monitor import Monitor, Unverified

@@ -29,7 +29,9 @@ from dnslb.cli.init.probes.application_report import (
 from dnslb.cli.init.probes.service_check_presets import UDP_ADVICE
 from dnslb.cli.init.probes.web_probe import WebProbeResult
 from dnslb.cli.init.survey import SurveyedName
-from dnslb.model.balancers.auto_checks import AutoCheck, DetectionResult, template_endpoint
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
+from dnslb.model.balancers.auto_checks.endpoints import template_endpoint
+from dnslb.model.balancers.auto_checks.results import DetectionResult
 from dnslb.model.checks.check_failure_reason import CERTIFICATE_ERROR_KINDS
 from dnslb.model.grouping import group_pairs
 from dnslb.model.sanitize_text import to_printable

@@ -13,7 +13,7 @@ from dnslb.advice.response_origin import (
 )
 from dnslb.api.alert_kinds import Kind
 from dnslb.api.text import join_limited
-from dnslb.model.balancers.auto_checks import is_options_check
+from dnslb.model.balancers.auto_checks.kinds import is_options_check
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.checks.response_origin import STATIC_FILE_ALERT_S, OriginNote

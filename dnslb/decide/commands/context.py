@@ -7,7 +7,7 @@ from dnslb.decide.changes.held_changes import HeldChange
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.status import explanations
 from dnslb.errors import CommandRefused
-from dnslb.model.balancers.auto_checks import AutoChecks
+from dnslb.model.balancers.auto_checks.detected import AutoChecks
 from dnslb.model.balancers.discovered_names import SourceGaps
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.names import name_spellings, parse_qualified_name, plain_name

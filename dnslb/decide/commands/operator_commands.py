@@ -32,7 +32,7 @@ from dnslb.decide.selection.overrides import find_pause
 from dnslb.decide.state.abandoned_records import lacks_provider
 from dnslb.decide.state.store_client import AcceptedCommand, CommandResult
 from dnslb.errors import CommandRefused, InvalidValue
-from dnslb.model.balancers.auto_checks import UNDETECTED, StoredAutoCheck
+from dnslb.model.balancers.auto_checks.detected import UNDETECTED, StoredAutoCheck
 from dnslb.model.balancers.discovered_names import describe_origin
 from dnslb.model.balancers.endpoint_input_parsing import normalize_selector
 from dnslb.model.balancers.loadbalancer import rtype_of

@@ -36,7 +36,7 @@ from typing import Literal
 
 from dnslb.decide.health.recoveries import Recoveries
 from dnslb.decide.health.votes import VoteTally
-from dnslb.model.balancers.auto_checks import detection_result
+from dnslb.model.balancers.auto_checks.results import detection_result
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import without_schedule
 from dnslb.model.checks.monitor import Monitor

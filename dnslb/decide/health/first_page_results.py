@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from dnslb.decide.health.votes import VoteTally
-from dnslb.model.balancers.auto_checks import is_infrequent_page_check
+from dnslb.model.balancers.auto_checks.rates import is_infrequent_page_check
 from dnslb.model.votes.health import UNKNOWN, UP
 
 

@@ -3,12 +3,8 @@
 from collections.abc import Mapping, Sequence
 
 from dnslb.decide.health.votes import VoteTally
-from dnslb.model.balancers.auto_checks import (
-    CONTRAST_COUNT,
-    is_infrequent_page_check,
-    is_options_check,
-    is_port_check,
-)
+from dnslb.model.balancers.auto_checks.kinds import is_options_check, is_port_check
+from dnslb.model.balancers.auto_checks.rates import CONTRAST_COUNT, is_infrequent_page_check
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.grouping import group_pairs
 from dnslb.model.votes.health import DOWN, UP

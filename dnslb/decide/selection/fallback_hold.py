@@ -21,7 +21,7 @@ from dnslb.decide.health.addresses import BalancerHealth, MonitoredAddress
 from dnslb.decide.health.votes import VoteTally
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.inputs import AddressCandidate, FallbackHold
-from dnslb.model.balancers.auto_checks import is_port_check
+from dnslb.model.balancers.auto_checks.kinds import is_port_check
 from dnslb.model.balancers.fallback_checks import INTERVAL_S, TIMEOUT_S
 from dnslb.model.balancers.loadbalancer import LoadBalancer, rtype_of
 from dnslb.model.checks.monitor import Monitor

@@ -7,7 +7,8 @@ from itertools import zip_longest
 from dnslb.decide.health.addresses import BalancerHealth
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.result import DesiredAddresses
-from dnslb.model.balancers.auto_checks import is_website_check, port_check_of
+from dnslb.model.balancers.auto_checks.endpoints import port_check_of
+from dnslb.model.balancers.auto_checks.kinds import is_website_check
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.site_names import site_selector
 from dnslb.model.operator_commands import (

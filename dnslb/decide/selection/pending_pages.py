@@ -22,13 +22,13 @@ from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth, Monitore
 from dnslb.decide.health.votes import VoteTally
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.inputs import AddressCandidate
-from dnslb.model.balancers.auto_checks import (
+from dnslb.model.balancers.auto_checks.endpoints import port_check_of
+from dnslb.model.balancers.auto_checks.kinds import is_paced_url
+from dnslb.model.balancers.auto_checks.rates import (
     FIRST_CHECKS_PER_S_MAX,
     first_checks_per_s,
     is_infrequent_page_check,
-    is_paced_url,
     needs_turns,
-    port_check_of,
 )
 from dnslb.model.votes.health import UNKNOWN, UP
 

@@ -19,7 +19,8 @@ from dnslb.decide.health.addresses import NO_ADDRESSES, BalancerHealth
 from dnslb.decide.health.failure_clocks import may_be_accepted
 from dnslb.decide.health.port_health import HostPort
 from dnslb.decide.health.votes import VoteTally
-from dnslb.model.balancers.auto_checks import detection_result, is_infrequent_page_check
+from dnslb.model.balancers.auto_checks.rates import is_infrequent_page_check
+from dnslb.model.balancers.auto_checks.results import detection_result
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer, rtype_of
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_by

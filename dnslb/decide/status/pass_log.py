@@ -13,7 +13,7 @@ from dnslb.decide.status.detection_text import describe_check
 from dnslb.decide.status.explanations import describe_maintenance_edge
 from dnslb.decide.status.peer_changes import changes_between
 from dnslb.errors import CommandRefused
-from dnslb.model.balancers.auto_checks import AutoCheck
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
 from dnslb.model.balancers.discovered_names import DeclaredNames
 from dnslb.model.current_time import Now
 from dnslb.model.dns.records import Failure

@@ -6,7 +6,7 @@ from typing import NamedTuple
 import msgspec
 
 from dnslb.election.migration.earlier_state import Row
-from dnslb.model.balancers.auto_checks import AutoCheck, AutoChecks, StoredAutoCheck
+from dnslb.model.balancers.auto_checks.detected import AutoCheck, AutoChecks, StoredAutoCheck
 from dnslb.model.balancers.discovered_names import (
     Declaration,
     Declarations,

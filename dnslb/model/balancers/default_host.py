@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from dnslb.model.balancers.auto_checks import FULL_RATE_NAMES_MAX
+from dnslb.model.balancers.auto_checks.rates import FULL_RATE_NAMES_MAX
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.checks.monitor import HTTP_PORTS, HTTP_PROTOCOLS, Monitor
 

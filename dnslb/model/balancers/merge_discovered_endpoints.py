@@ -9,13 +9,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from dnslb.model.balancers.auto_checks import (
-    FULL_RATE_NAMES_MAX,
-    HTTP_NOT_FOUND,
-    OK_RANGES,
-    PAGE_S,
-    page_interval_s,
-)
+from dnslb.model.balancers.auto_checks.rates import FULL_RATE_NAMES_MAX, PAGE_S, page_interval_s
+from dnslb.model.balancers.auto_checks.responses import HTTP_NOT_FOUND, OK_RANGES
 from dnslb.model.balancers.default_host import (
     is_website_url,
     may_send_each_name,

@@ -12,7 +12,9 @@ from functools import cached_property
 from itertools import compress, count
 from operator import attrgetter, is_not
 
-from dnslb.model.balancers.auto_checks import is_infrequent_page_check, is_paced_url, port_check_of
+from dnslb.model.balancers.auto_checks.endpoints import port_check_of
+from dnslb.model.balancers.auto_checks.kinds import is_paced_url
+from dnslb.model.balancers.auto_checks.rates import is_infrequent_page_check
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.fingerprint import digest_of

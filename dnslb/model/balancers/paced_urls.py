@@ -16,10 +16,10 @@ from collections.abc import Container, Iterator, Mapping
 from dataclasses import replace
 from typing import NamedTuple
 
-from dnslb.model.balancers.auto_checks import (
+from dnslb.model.balancers.auto_checks.kinds import is_website_check
+from dnslb.model.balancers.auto_checks.rates import (
     FULL_RATE_NAMES_MAX,
     PAGE_INTERVALS_S,
-    is_website_check,
     page_interval_s,
 )
 from dnslb.model.balancers.default_host import without_default_host

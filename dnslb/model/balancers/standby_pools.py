@@ -8,7 +8,7 @@ already cover them.
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from dnslb.model.balancers.auto_checks import checks_before_detection
+from dnslb.model.balancers.auto_checks.check_sets import checks_before_detection
 from dnslb.model.balancers.loadbalancer import (
     PRIORITY_MAX,
     AutoCheckSet,

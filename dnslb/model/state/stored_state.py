@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec import structs
 
-from dnslb.model.balancers.auto_checks import StoredAutoCheck
+from dnslb.model.balancers.auto_checks.detected import StoredAutoCheck
 from dnslb.model.balancers.discovered_names import Declarations, Discovered, Tombstone
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.balancers.provider_suffix_rules import ZoneHolder

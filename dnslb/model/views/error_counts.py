@@ -3,7 +3,7 @@
 import math
 from collections.abc import Callable, Iterable
 
-from dnslb.model.balancers.auto_checks import needs_turns
+from dnslb.model.balancers.auto_checks.rates import needs_turns
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.views.recurrence import RecentChecks
 from dnslb.model.votes.server_errors import WINDOW_S, ErrorCount

@@ -30,7 +30,7 @@ from typing import Any
 
 import trio
 
-from dnslb.model.balancers.auto_checks import WEBSITE_REQUESTS_PER_S
+from dnslb.model.balancers.auto_checks.rates import WEBSITE_REQUESTS_PER_S
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks.web.check_services import Pace, unpaced
 from dnslb.sources.prober.limiter_rules import (

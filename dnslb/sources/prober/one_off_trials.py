@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable
 
 import trio
 
-from dnslb.model.balancers.auto_checks import BAD_HOST_CODES
+from dnslb.model.balancers.auto_checks.responses import BAD_HOST_CODES
 from dnslb.sources.prober.refusals import RefusalLedger, is_refusal
 from dnslb.sources.prober.result import CheckResult
 

@@ -10,7 +10,8 @@ import trio
 from dnslb.cli.check import endpoints, first_results, stored_checks
 from dnslb.cli.zones import plan
 from dnslb.daemon.source_factory import make_prober
-from dnslb.model.balancers.auto_checks import AutoCheck, expand_check, template_endpoint
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
+from dnslb.model.balancers.auto_checks.endpoints import expand_check, template_endpoint
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.net.clock import Clock
 from dnslb.net.watchable import Watchable

@@ -8,7 +8,7 @@ import trio
 import trustme
 
 from dnslb.cli.check import endpoints, first_results
-from dnslb.model.balancers.auto_checks import is_options_check
+from dnslb.model.balancers.auto_checks.kinds import is_options_check
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web.request_target import server_name

@@ -8,7 +8,7 @@ from dnslb.cli.check import endpoints, first_results, stored_checks
 from dnslb.cli.framework.control_client import ControlResponse, DaemonNotRunning, UnknownToDaemon
 from dnslb.control.serializers import detected_check_messages
 from dnslb.errors import LocalError
-from dnslb.model.balancers.auto_checks import UNDETECTED, AutoCheck, StoredAutoCheck
+from dnslb.model.balancers.auto_checks.detected import UNDETECTED, AutoCheck, StoredAutoCheck
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from tests.config.loading import ConfigLoader

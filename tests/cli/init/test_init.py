@@ -25,7 +25,8 @@ from dnslb.cli.init.zone_location import ZoneLocation, hosted_service_location
 from dnslb.config.load import load_config
 from dnslb.config.provider_sections import ExecConfig
 from dnslb.errors import DnslbError
-from dnslb.model.balancers.auto_checks import DetectionResult, detect_check
+from dnslb.model.balancers.auto_checks.detection import detect_check
+from dnslb.model.balancers.auto_checks.results import DetectionResult
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.net.http.client import ClientResponse
 from dnslb.providers.octodns.write_behaviour import KNOWN_WRITE_BEHAVIOURS, check_write_behaviour

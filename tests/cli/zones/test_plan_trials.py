@@ -12,7 +12,8 @@ import trio
 from dnslb.cli.zones import plan
 from dnslb.config.config import Config
 from dnslb.daemon.source_factory import make_prober
-from dnslb.model.balancers.auto_checks import AutoCheck, expand_check, template_endpoint
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
+from dnslb.model.balancers.auto_checks.endpoints import expand_check, template_endpoint
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.votes.health import UP, Report

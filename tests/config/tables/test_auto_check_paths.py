@@ -4,12 +4,9 @@ import pytest
 
 from dnslb.config.digests import digest_parts
 from dnslb.decide.changes.config_digests import DigestComparison, load_balancer_digests
-from dnslb.model.balancers.auto_checks import (
-    OK_RANGES,
-    AutoCheck,
-    StoredAutoCheck,
-    with_auto_checks,
-)
+from dnslb.model.balancers.auto_checks.detected import AutoCheck, StoredAutoCheck
+from dnslb.model.balancers.auto_checks.expansion import with_auto_checks
+from dnslb.model.balancers.auto_checks.responses import OK_RANGES
 from dnslb.model.checks.monitor import Monitor
 from tests.config.loading import ConfigLoader
 

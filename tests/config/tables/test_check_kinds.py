@@ -4,12 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.model.balancers.auto_checks import (
-    AutoCheck,
-    StoredAutoCheck,
-    needs_turns,
-    with_auto_checks,
-)
+from dnslb.model.balancers.auto_checks.detected import AutoCheck, StoredAutoCheck
+from dnslb.model.balancers.auto_checks.expansion import with_auto_checks
+from dnslb.model.balancers.auto_checks.rates import needs_turns
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.sources.receiver.codec import WireMonitors, parse_monitors

@@ -19,11 +19,8 @@ from dnslb.config.tables.table_keys import (
     TcpKeys,
 )
 from dnslb.errors import InvalidValue
-from dnslb.model.balancers.auto_checks import (
-    checks_before_detection,
-    detection_checks,
-    template_endpoint,
-)
+from dnslb.model.balancers.auto_checks.check_sets import checks_before_detection
+from dnslb.model.balancers.auto_checks.endpoints import detection_checks, template_endpoint
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer, Policy
 from dnslb.model.balancers.merge_discovered_endpoints import Target, with_discovered_endpoints
 from dnslb.model.checks.monitor import Monitor

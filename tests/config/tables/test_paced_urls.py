@@ -4,7 +4,7 @@ import pytest
 
 from dnslb.decide.changes.config_digests import load_balancer_digests
 from dnslb.election.raft.peers.check_matching import find_peer_positions
-from dnslb.model.balancers.auto_checks import needs_turns
+from dnslb.model.balancers.auto_checks.rates import needs_turns
 from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.state.decision_settings import Settings
 from dnslb.sources.receiver.codec import WireMonitors, parse_monitors

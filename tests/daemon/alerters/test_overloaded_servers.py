@@ -8,7 +8,7 @@ import pytest
 from dnslb.daemon.alerters.registry import ActiveAlerts
 from dnslb.daemon.alerters.reported_errors import ReportedErrors
 from dnslb.daemon.alerters.unstable_servers import UPDATE_INTERVAL_S, UnstableServerAlerter
-from dnslb.model.balancers.auto_checks import template_endpoint
+from dnslb.model.balancers.auto_checks.endpoints import template_endpoint
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.votes.health import UP, Report
 from dnslb.model.votes.server_errors import WINDOW_S, ErrorCount

@@ -4,7 +4,8 @@ import pytest
 
 from dnslb.daemon.alerters.drained_checks import is_check_drained
 from dnslb.daemon.alerters.shallow_http_check_alerts import ResponseOriginAlerter
-from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
+from dnslb.model.balancers.auto_checks.check_sets import checks_before_detection
+from dnslb.model.balancers.auto_checks.endpoints import template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor

@@ -2,7 +2,8 @@
 
 import pytest
 
-from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
+from dnslb.model.balancers.auto_checks.check_sets import checks_before_detection
+from dnslb.model.balancers.auto_checks.endpoints import template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.votes.health import PRESUMED_DOWN

@@ -8,7 +8,8 @@ import pytest
 from dnslb.control.serializers import active_command_messages, override_message
 from dnslb.decide.events_and_actions import EndpointsDiscovered, SettingsChanged
 from dnslb.election.state_codec import SavedState, from_bytes, to_bytes
-from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
+from dnslb.model.balancers.auto_checks.check_sets import checks_before_detection
+from dnslb.model.balancers.auto_checks.endpoints import template_endpoint
 from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import (
     ANY_ADDRESS,

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from dnslb.model.balancers.auto_checks import AutoCheck
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
 from tests.decide.auto_check_servers import (
     REFUSED_MESSAGE,
     WWW,

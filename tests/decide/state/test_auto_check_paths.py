@@ -3,11 +3,9 @@
 from collections.abc import Mapping
 
 from dnslb.decide.events_and_actions import ReportArrived, SettingsChanged
-from dnslb.model.balancers.auto_checks import (
-    checks_before_detection,
-    is_options_check,
-    template_endpoint,
-)
+from dnslb.model.balancers.auto_checks.check_sets import checks_before_detection
+from dnslb.model.balancers.auto_checks.endpoints import template_endpoint
+from dnslb.model.balancers.auto_checks.kinds import is_options_check
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.votes.health import DOWN, UP, Report
 from tests.decide.auto_check_servers import WWW, check_result_message

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dnslb.model.balancers.auto_checks import StoredAutoCheck
+from dnslb.model.balancers.auto_checks.detected import StoredAutoCheck
 from tests.decide.auto_check_servers import (
     OTHER_NAME,
     REDIRECT_MESSAGE,

@@ -4,12 +4,10 @@ import pytest
 from msgspec.structs import replace
 
 from dnslb.decide.events_and_actions import ReportArrived
-from dnslb.model.balancers.auto_checks import (
-    StoredAutoCheck,
-    accepts_redirect,
-    checks_before_detection,
-    template_endpoint,
-)
+from dnslb.model.balancers.auto_checks.check_sets import checks_before_detection
+from dnslb.model.balancers.auto_checks.detected import StoredAutoCheck
+from dnslb.model.balancers.auto_checks.endpoints import template_endpoint
+from dnslb.model.balancers.auto_checks.kinds import accepts_redirect
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.http_options import HttpOptions

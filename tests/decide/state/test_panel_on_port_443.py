@@ -3,7 +3,7 @@
 import pytest
 
 from dnslb.decide.events_and_actions import ReportArrived
-from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
+from dnslb.model.balancers.auto_checks.detected import AutoCheck, StoredAutoCheck
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.votes.health import UNKNOWN, UP, Report
 from tests.decide.auto_check_servers import (

@@ -5,7 +5,7 @@ import pytest
 from dnslb.control.client_impact import client_impact
 from dnslb.decide import check_detection
 from dnslb.decide.events_and_actions import ReportArrived
-from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
+from dnslb.model.balancers.auto_checks.detected import AutoCheck, StoredAutoCheck
 from dnslb.model.votes.health import UP, Report
 from tests.decide.auto_check_servers import (
     OTHER_NAME,

@@ -6,7 +6,8 @@ import pytest
 
 from dnslb.cli.zones.plan import is_settled
 from dnslb.decide.events_and_actions import ReportArrived
-from dnslb.model.balancers.auto_checks import checks_before_detection, template_endpoint
+from dnslb.model.balancers.auto_checks.check_sets import checks_before_detection
+from dnslb.model.balancers.auto_checks.endpoints import template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.dns.records import RRsetKey

@@ -8,7 +8,8 @@ import pytest
 
 from dnslb.journal.codec.input_codec import EventDecoder
 from dnslb.journal.codec.line_format import MonitorListLine, ReportLine, UnreadableLine
-from dnslb.model.balancers.auto_checks import AutoCheck, expand_check, template_endpoint
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
+from dnslb.model.balancers.auto_checks.endpoints import expand_check, template_endpoint
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.current_time import Now

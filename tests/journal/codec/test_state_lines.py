@@ -7,7 +7,7 @@ from msgspec import structs
 
 from dnslb.journal.codec.line_format import StoredStateLine, from_bytes, to_bytes
 from dnslb.journal.codec.state_lines import StateLineDecoder, StateLineEncoder
-from dnslb.model.balancers.auto_checks import AutoCheck, StoredAutoCheck
+from dnslb.model.balancers.auto_checks.detected import AutoCheck, StoredAutoCheck
 from dnslb.model.balancers.discovered_names import Declaration, Tombstone
 from dnslb.model.balancers.merge_discovered_endpoints import Target
 from dnslb.model.balancers.provider_suffix_rules import ZoneHolder

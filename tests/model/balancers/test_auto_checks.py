@@ -3,21 +3,21 @@
 import pytest
 
 from dnslb.advice.check_failures import describe_detection_failure, detection_failure_advice
-from dnslb.model.balancers.auto_checks import (
+from dnslb.model.balancers.auto_checks.check_sets import checks_before_detection
+from dnslb.model.balancers.auto_checks.detected import AutoCheck, StoredAutoCheck
+from dnslb.model.balancers.auto_checks.detection import detect_check
+from dnslb.model.balancers.auto_checks.endpoints import (
+    detection_checks,
+    expand_check,
+    template_endpoint,
+)
+from dnslb.model.balancers.auto_checks.expansion import with_auto_checks
+from dnslb.model.balancers.auto_checks.responses import (
     NOT_DEFAULT_PAGE_PATTERN,
     OK_RANGES,
     UP_RANGES,
-    AutoCheck,
-    DetectionResult,
-    StoredAutoCheck,
-    checks_before_detection,
-    detect_check,
-    detection_checks,
-    detection_result,
-    expand_check,
-    template_endpoint,
-    with_auto_checks,
 )
+from dnslb.model.balancers.auto_checks.results import DetectionResult, detection_result
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE, Reason
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue

@@ -4,7 +4,7 @@ import bisect
 import itertools
 from collections import Counter
 
-from dnslb.model.balancers.auto_checks import PAGE_S
+from dnslb.model.balancers.auto_checks.rates import PAGE_S
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web.codec import CheckResponse

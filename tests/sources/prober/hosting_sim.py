@@ -3,13 +3,10 @@
 import heapq
 from collections.abc import Iterable
 
-from dnslb.model.balancers.auto_checks import (
-    WEBSITE_REQUESTS_PER_S,
-    AutoCheck,
-    checks_before_detection,
-    expand_check,
-    template_endpoint,
-)
+from dnslb.model.balancers.auto_checks.check_sets import checks_before_detection
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
+from dnslb.model.balancers.auto_checks.endpoints import expand_check, template_endpoint
+from dnslb.model.balancers.auto_checks.rates import WEBSITE_REQUESTS_PER_S
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import UNKNOWN

@@ -15,13 +15,10 @@ import trustme
 from dnslb.advice.check_failures import describe_detection_failure, detection_failure_advice
 from dnslb.cli.check.endpoints import check_endpoints_once
 from dnslb.cli.check.http_diagnosis import fetch_accepted_response
-from dnslb.model.balancers.auto_checks import (
-    OK_RANGES,
-    AutoCheck,
-    detection_result,
-    expand_check,
-    template_endpoint,
-)
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
+from dnslb.model.balancers.auto_checks.endpoints import expand_check, template_endpoint
+from dnslb.model.balancers.auto_checks.responses import OK_RANGES
+from dnslb.model.balancers.auto_checks.results import detection_result
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import CACHE_NOTE

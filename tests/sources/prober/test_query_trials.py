@@ -2,7 +2,7 @@
 
 import pytest
 
-from dnslb.model.balancers.auto_checks import expand_check, template_endpoint
+from dnslb.model.balancers.auto_checks.endpoints import expand_check, template_endpoint
 from dnslb.model.votes.health import DOWN
 from dnslb.sources.prober.refusals import REFUSAL_GAP_S
 from dnslb.sources.prober.result import PASS_RESULT

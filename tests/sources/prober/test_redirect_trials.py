@@ -4,13 +4,9 @@ import itertools
 
 import pytest
 
-from dnslb.model.balancers.auto_checks import (
-    WEBSITE_REQUESTS_PER_S,
-    accepts_redirect,
-    expand_check,
-    page_interval_s,
-    template_endpoint,
-)
+from dnslb.model.balancers.auto_checks.endpoints import expand_check, template_endpoint
+from dnslb.model.balancers.auto_checks.kinds import accepts_redirect
+from dnslb.model.balancers.auto_checks.rates import WEBSITE_REQUESTS_PER_S, page_interval_s
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.prober.checks.web.http import REDIRECT_LOOP_RESULT

@@ -5,7 +5,7 @@ import math
 
 import pytest
 
-from dnslb.model.balancers.auto_checks import OK_RANGES
+from dnslb.model.balancers.auto_checks.responses import OK_RANGES
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.checks.web.codec import CheckResponse

@@ -2,7 +2,7 @@
 
 import pytest
 
-from dnslb.model.balancers.auto_checks import AutoCheck
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
 from dnslb.sources.prober.limiter_rules import PATIENCE_S, QUIET_S
 from dnslb.sources.prober.result import REFUSED, CheckResult

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from dnslb.cli.check.endpoints import check_endpoints_once
-from dnslb.model.balancers.auto_checks import OK_RANGES
+from dnslb.model.balancers.auto_checks.responses import OK_RANGES
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason

@@ -7,7 +7,7 @@ from collections import Counter
 
 import pytest
 
-from dnslb.model.balancers.auto_checks import OK_RANGES
+from dnslb.model.balancers.auto_checks.responses import OK_RANGES
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor

@@ -6,13 +6,13 @@ from itertools import pairwise
 
 import pytest
 
-from dnslb.model.balancers.auto_checks import (
-    AutoCheck,
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
+from dnslb.model.balancers.auto_checks.endpoints import (
     detection_checks,
     expand_check,
-    page_interval_s,
     template_endpoint,
 )
+from dnslb.model.balancers.auto_checks.rates import page_interval_s
 from dnslb.model.votes.health import DOWN, UP
 from dnslb.sources.prober.refusals import REFUSAL_GAP_S
 from dnslb.sources.prober.result import PASS_RESULT, RETRY_RESULT, failed

@@ -5,7 +5,7 @@ from typing import Literal, NamedTuple
 
 from dnslb.cli.init.probes.app_response_detection import BAD_REQUEST_CODES
 from dnslb.cli.init.probes.proxied_paths import EMPTY_PROXY_CONFIG, ProxyConfig, unchecked_paths
-from dnslb.model.balancers.auto_checks import OK_RANGES
+from dnslb.model.balancers.auto_checks.responses import OK_RANGES
 from dnslb.net.http.client import ClientResponse
 
 # No script is among these, because the jail apache-noscript counts each missing one.

@@ -59,7 +59,7 @@ from dnslb.cli.init.probes.application_client import (
     status_of,
 )
 from dnslb.cli.init.probes.proxied_paths import EMPTY_PROXY_CONFIG, ProxyConfig
-from dnslb.model.balancers.auto_checks import BAD_HOST_CODES
+from dnslb.model.balancers.auto_checks.responses import BAD_HOST_CODES
 from dnslb.model.checks.response_origin import passed_through_cache
 from dnslb.net.concurrency import gather
 from dnslb.net.http.client import ClientResponse

@@ -21,7 +21,7 @@ from dnslb.cli.init.probes.service_check_presets import (
     ServiceCheck,
 )
 from dnslb.cli.init.probes.web_probe import WebProber
-from dnslb.model.balancers.auto_checks import AutoCheck
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
 from dnslb.model.balancers.endpoint_input_parsing import normalize_url
 from dnslb.model.checks.http_options import HttpOptions
 from dnslb.model.checks.monitor import HTTP_PORTS, Monitor

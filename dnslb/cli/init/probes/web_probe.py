@@ -15,20 +15,20 @@ from dnslb.cli.init.probes.application_check import ApplicationCheck
 from dnslb.cli.init.probes.application_client import SendError, status_of
 from dnslb.cli.init.probes.application_search import find_application_check
 from dnslb.cli.init.probes.proxied_paths import read_local_proxy
-from dnslb.model.balancers.auto_checks import (
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
+from dnslb.model.balancers.auto_checks.detection import detect_check, healthy_results
+from dnslb.model.balancers.auto_checks.endpoints import (
+    detection_checks,
+    expand_check,
+    template_endpoint,
+)
+from dnslb.model.balancers.auto_checks.responses import (
     DEFAULT_PAGE_PATTERN,
     NO_SITE,
     OK_RANGES,
     UP_RANGES,
-    AutoCheck,
-    DetectionResult,
-    detect_check,
-    detection_checks,
-    detection_result,
-    expand_check,
-    healthy_results,
-    template_endpoint,
 )
+from dnslb.model.balancers.auto_checks.results import DetectionResult, detection_result
 from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE, Reason
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue

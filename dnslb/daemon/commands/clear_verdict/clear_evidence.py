@@ -40,7 +40,7 @@ from dnslb.daemon.commands.unchecked.vote_delays import (
 )
 from dnslb.daemon.commands.unchecked.withheld_names import is_rare_website_check
 from dnslb.daemon.reported_passes import ReportedPasses
-from dnslb.model.balancers.auto_checks import WEBSITE_REQUESTS_PER_S, needs_turns
+from dnslb.model.balancers.auto_checks.rates import WEBSITE_REQUESTS_PER_S, needs_turns
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_by
 from dnslb.model.operator_commands import Command

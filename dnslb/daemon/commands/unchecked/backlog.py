@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from dnslb.daemon.commands.unchecked.vote_delays import hang_detection_s, silence_s
 from dnslb.daemon.commands.unchecked.withheld_names import is_rare_website_check
 from dnslb.daemon.reported_passes import ReportedPasses
-from dnslb.model.balancers.auto_checks import first_checks_per_s
+from dnslb.model.balancers.auto_checks.rates import first_checks_per_s
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.views.status import ControllerStatus, EndpointView, LoadBalancerView
 

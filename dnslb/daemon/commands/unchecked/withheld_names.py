@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 
 from dnslb.decide.events_and_actions import UncheckedNamesChanged
-from dnslb.model.balancers.auto_checks import needs_turns
+from dnslb.model.balancers.auto_checks.rates import needs_turns
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.grouping import group_pairs
 

@@ -11,7 +11,7 @@ Once a member has run its own checks, its report is a full round for the startup
 from collections.abc import Sequence
 from itertools import chain
 
-from dnslb.model.balancers.auto_checks import ids_at_other_page_intervals
+from dnslb.model.balancers.auto_checks.rates import ids_at_other_page_intervals
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.balancers.paced_urls import ids_at_other_paces
 

@@ -4,7 +4,9 @@ import itertools
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from dnslb.model.balancers.auto_checks import detection_result, is_https_enough, is_website_check
+from dnslb.model.balancers.auto_checks.detection import is_https_enough
+from dnslb.model.balancers.auto_checks.kinds import is_website_check
+from dnslb.model.balancers.auto_checks.results import detection_result
 from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.votes.health import UNKNOWN, UP
 from dnslb.sources.prober.scheduling.probe import Probe

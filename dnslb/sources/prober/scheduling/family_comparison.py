@@ -15,7 +15,8 @@ The controller keeps the AAAA record meanwhile. A port that is down is compared 
 which need no turns.
 """
 
-from dnslb.model.balancers.auto_checks import is_application_failure, is_website_check
+from dnslb.model.balancers.auto_checks.kinds import is_website_check
+from dnslb.model.balancers.auto_checks.responses import is_application_failure
 from dnslb.model.votes.health import DOWN
 from dnslb.sources.prober.scheduling.addresses import Addresses
 from dnslb.sources.prober.scheduling.probe import IN_FLIGHT, Probe

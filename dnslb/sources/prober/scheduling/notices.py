@@ -5,7 +5,7 @@ a page although it accepts less, or with a trusted certificate although it toler
 `dnslb.decide.stronger_checks`. Most passes need no notice, which keeps the reports small.
 """
 
-from dnslb.model.balancers.auto_checks import (
+from dnslb.model.balancers.auto_checks.responses import (
     HTTP_FORBIDDEN,
     HTTP_TOO_MANY_REQUESTS,
     OK_RANGES,

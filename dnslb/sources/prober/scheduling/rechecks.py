@@ -6,7 +6,7 @@ A check with a `Website` then waits for a turn from its `Address`. All others sh
 import heapq
 from collections.abc import Mapping
 
-from dnslb.model.balancers.auto_checks import is_port_check
+from dnslb.model.balancers.auto_checks.kinds import is_port_check
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP

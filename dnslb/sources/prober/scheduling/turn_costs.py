@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from http import HTTPStatus
 
-from dnslb.model.balancers.auto_checks import is_options_check
+from dnslb.model.balancers.auto_checks.kinds import is_options_check
 from dnslb.model.grouping import group_by
 from dnslb.model.votes.health import DOWN
 from dnslb.sources.prober.limiter_rules import PAUSE_S

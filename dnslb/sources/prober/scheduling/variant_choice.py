@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from dnslb.model.balancers.auto_checks import is_website_check
+from dnslb.model.balancers.auto_checks.kinds import is_website_check
 from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.refusals import RefusalLedger
 from dnslb.sources.prober.result import CheckResult

@@ -28,7 +28,7 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Literal, NamedTuple, Protocol
 
-from dnslb.model.balancers.auto_checks import is_options_check, is_paced_url
+from dnslb.model.balancers.auto_checks.kinds import is_options_check, is_paced_url
 from dnslb.model.checks.check_failure_reason import LIMITER_ADVICE
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web.http import HttpSuccess

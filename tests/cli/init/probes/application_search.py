@@ -15,12 +15,9 @@ from dnslb.cli.init.probes.application_search import find_application_check
 from dnslb.cli.init.probes.web_probe import WebProber, WebProbeResult
 from dnslb.cli.init.survey import SurveyedName
 from dnslb.cli.init.zone_location import ZoneLocation
-from dnslb.model.balancers.auto_checks import (
-    AutoCheck,
-    DetectionResult,
-    expand_check,
-    template_endpoint,
-)
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
+from dnslb.model.balancers.auto_checks.endpoints import expand_check, template_endpoint
+from dnslb.model.balancers.auto_checks.results import DetectionResult
 from dnslb.net.http.cache_busting import with_unique_query
 from dnslb.net.http.client import ClientResponse
 from dnslb.sources.prober.checks.web import http

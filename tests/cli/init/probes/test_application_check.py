@@ -15,7 +15,7 @@ from dnslb.cli.init.probes.application_client import SendError
 from dnslb.cli.init.probes.application_search import GUESSES_MAX
 from dnslb.cli.init.probes.service_probe import choose_check, guess_service_path
 from dnslb.cli.init.probes.web_probe import WebProber, WebProbeResult
-from dnslb.model.balancers.auto_checks import AutoCheck
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
 from dnslb.model.checks.monitor import HTTP_PORTS
 from dnslb.net.http.client import ClientResponse
 from tests.cli.init.probes.application_search import (

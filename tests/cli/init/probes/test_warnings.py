@@ -11,7 +11,7 @@ import pytest
 from dnslb.cli.init.probes import web_probe
 from dnslb.cli.init.probes.app_response_detection import is_web_server
 from dnslb.cli.init.probes.proxied_paths import read_local_proxy
-from dnslb.model.balancers.auto_checks import AutoCheck
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
 from dnslb.net.http.client import ClientResponse
 from tests.cli.init.probes.application_search import (
     A,

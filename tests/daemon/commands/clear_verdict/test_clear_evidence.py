@@ -13,12 +13,9 @@ from dnslb.daemon.commands.submit import DaemonOperations
 from dnslb.daemon.observe.event_log import EventLog
 from dnslb.daemon.reported_passes import ReportedPasses
 from dnslb.decide.events_and_actions import CommandReceived, RespondToCommand
-from dnslb.model.balancers.auto_checks import (
-    WEBSITE_REQUESTS_PER_S,
-    AutoCheck,
-    expand_check,
-    template_endpoint,
-)
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
+from dnslb.model.balancers.auto_checks.endpoints import expand_check, template_endpoint
+from dnslb.model.balancers.auto_checks.rates import WEBSITE_REQUESTS_PER_S
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.operator_commands import Command, CommandReply, OperatorState, Override
 from dnslb.model.votes.health import DOWN, UP, Report

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from dnslb.election.raft.peers.check_matching import find_peer_positions
-from dnslb.model.balancers.auto_checks import with_auto_checks
+from dnslb.model.balancers.auto_checks.expansion import with_auto_checks
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.monitor import Monitor
 from tests.decide.auto_check_servers import auto_checked_balancer

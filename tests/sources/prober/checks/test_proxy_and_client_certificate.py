@@ -18,7 +18,8 @@ import trustme
 from dnslb.cli.check.endpoints import check_endpoints_once
 from dnslb.config.tables.client_certificate import read_client_certificate
 from dnslb.errors import InvalidValue
-from dnslb.model.balancers.auto_checks import AutoCheck, expand_check, template_endpoint
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
+from dnslb.model.balancers.auto_checks.endpoints import expand_check, template_endpoint
 from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.http_options import AGENT_CERTIFICATE, HttpOptions, SourcedValue

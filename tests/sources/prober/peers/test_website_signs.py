@@ -5,7 +5,8 @@ from email.utils import formatdate
 
 import pytest
 
-from dnslb.model.balancers.auto_checks import AutoCheck, expand_check, template_endpoint
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
+from dnslb.model.balancers.auto_checks.endpoints import expand_check, template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason

@@ -17,11 +17,11 @@ import trio
 
 from dnslb.advice.check_failures import cause_advice
 from dnslb.errors import InvalidValue
-from dnslb.model.balancers.auto_checks import (
+from dnslb.model.balancers.auto_checks.kinds import is_website_check
+from dnslb.model.balancers.auto_checks.responses import (
     HTTP_NOT_FOUND,
     is_application_failure,
     is_page_status,
-    is_website_check,
 )
 from dnslb.model.balancers.default_host import without_default_host
 from dnslb.model.checks.check_failure_reason import CACHE_NOTE, SELF_SIGNED_REASON, Reason

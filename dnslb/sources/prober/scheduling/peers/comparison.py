@@ -21,7 +21,7 @@ Silence and empty DNS responses have a stricter rule; see `checks.spoken_protoco
 
 from collections.abc import Callable, Collection, Hashable, Iterator
 
-from dnslb.model.balancers.auto_checks import url_on_any_server
+from dnslb.model.balancers.auto_checks.kinds import url_on_any_server
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor

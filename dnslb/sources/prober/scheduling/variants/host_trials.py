@@ -27,12 +27,9 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum, auto
 
-from dnslb.model.balancers.auto_checks import (
-    BAD_HOST_CODES,
-    is_application_failure,
-    is_website_check,
-    port_check_of,
-)
+from dnslb.model.balancers.auto_checks.endpoints import port_check_of
+from dnslb.model.balancers.auto_checks.kinds import is_website_check
+from dnslb.model.balancers.auto_checks.responses import BAD_HOST_CODES, is_application_failure
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web.codec import CUT_SHORT_RESULT

@@ -14,7 +14,7 @@ The limit of a read is 2 s, half of ``interval`` or ``timeout``, or 8 MiB.
 import math
 from dataclasses import dataclass
 
-from dnslb.model.balancers.auto_checks import url_on_any_server
+from dnslb.model.balancers.auto_checks.kinds import url_on_any_server
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web.codec import CUT_SHORT_RESULT
 from dnslb.sources.prober.checks.web.http import HttpSuccess

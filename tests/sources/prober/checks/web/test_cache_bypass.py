@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from dnslb.model.balancers.auto_checks import may_bypass_caches
+from dnslb.model.balancers.auto_checks.kinds import may_bypass_caches
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web import http

@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 import trustme
 
-from dnslb.model.balancers.auto_checks import NO_SITE, detection_checks, template_endpoint
+from dnslb.model.balancers.auto_checks.endpoints import detection_checks, template_endpoint
+from dnslb.model.balancers.auto_checks.responses import NO_SITE
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web import http

@@ -3,12 +3,8 @@
 import pytest
 import trustme
 
-from dnslb.model.balancers.auto_checks import (
-    AutoCheck,
-    expand_check,
-    is_applicable,
-    template_endpoint,
-)
+from dnslb.model.balancers.auto_checks.detected import AutoCheck, is_applicable
+from dnslb.model.balancers.auto_checks.endpoints import expand_check, template_endpoint
 from dnslb.model.checks.http_options import HttpOptions, SourcedValue
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web import http

@@ -6,14 +6,10 @@ from dataclasses import replace
 import pytest
 import trio
 
-from dnslb.model.balancers.auto_checks import (
-    OK_RANGES,
-    AutoCheck,
-    DetectionResult,
-    detect_check,
-    detection_result,
-    failed_hosts,
-)
+from dnslb.model.balancers.auto_checks.detected import AutoCheck
+from dnslb.model.balancers.auto_checks.detection import detect_check, failed_hosts
+from dnslb.model.balancers.auto_checks.responses import OK_RANGES
+from dnslb.model.balancers.auto_checks.results import DetectionResult, detection_result
 from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
