@@ -10,7 +10,7 @@ ROLLOUT_PATH = "rollout"
 
 
 class ReloadOptions(NamedTuple):
-    """What a request to reload asks for."""
+    """The options of a reload request."""
 
     is_cluster_wide: bool = False
     is_check: bool = False

@@ -55,7 +55,7 @@ class EndpointRow(NamedTuple):
 
     @property
     def outcome(self) -> tuple[object, ...]:
-        """What the checks of an address must have in common to share a row."""
+        """The fields that the checks of an address must have in common to share a row."""
         reason = "" if self.state == "up" else self.reason
         return self.state, self.votes, self.override, self.priority, reason
 

@@ -16,7 +16,7 @@ _HOST_NAME_PATTERN = r"[a-z0-9_-]+(\.[a-z0-9_-]+)*"
 
 @dataclass(frozen=True, slots=True)
 class ServerOptions:
-    """Where the operators' page is served."""
+    """The address at which the operators' page is served."""
 
     address: str
     port: int
@@ -26,7 +26,7 @@ class ServerOptions:
 
 @dataclass(frozen=True, slots=True)
 class PublicOptions:
-    """What the public page shows, and the file that it is written to."""
+    """The content of the public page, and the file that it is written to."""
 
     selection: Selection
     path: str

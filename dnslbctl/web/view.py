@@ -16,7 +16,7 @@ class HistoryState(NamedTuple):
 
 
 class View(NamedTuple):
-    """What is known about the daemon, and how old that is."""
+    """The latest information from the daemon, and its age."""
 
     model: ViewModel
     uptime: HistoryState

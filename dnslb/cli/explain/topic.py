@@ -12,7 +12,7 @@ _INDENT = "  "
 
 
 class Topic(NamedTuple):
-    """What the reference says about one alert kind or one setting."""
+    """The reference text for one alert kind or one setting."""
 
     names: tuple[str, ...]
     """What selects it, in lower case. Shell completion offers the first."""

@@ -24,7 +24,7 @@ _BOOLEAN_WORDS = ("true", "false", "yes", "no", "on", "off")
 
 @dataclass(slots=True)
 class SizeBudget:
-    """How much of the size limits a configuration's files have used together."""
+    """The part of the size limits that a configuration's files have used together."""
 
     file_count: int = 0
     byte_count: int = 0

@@ -49,12 +49,12 @@ class Receiver:
 
     @property
     def destination(self) -> object:
-        """Where it sends to. That stays the same if it moves, or its secret file is rotated."""
+        """The destination, which stays the same if the receiver moves or its secret is rotated."""
         return self.command if self.url is None else self.url.file or self.url
 
     @property
     def identity(self) -> object:
-        """What identifies it across reloads. With another ``match``, it is another receiver."""
+        """The identity across reloads. With another ``match``, it is another receiver."""
         return self.destination, self.match
 
     @property

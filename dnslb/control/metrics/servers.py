@@ -20,7 +20,7 @@ _ITEMS_PER_STEP = 300
 
 
 class ServerFigures(NamedTuple):
-    """What ``dnslbctl servers`` shows, and the states of the endpoints that it is based on."""
+    """The rows of ``dnslbctl servers``, and the endpoint states that they are based on."""
 
     by_label: Mapping[str, messages.Server]
     """Up to `SERVERS_MAX` servers: those in the worst state, and then those in the most names."""

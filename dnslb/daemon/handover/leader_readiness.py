@@ -31,7 +31,7 @@ FAILED_ROUNDS_MIN = 2
 
 
 class DnsReadiness(Protocol):
-    """What this member knows about its own permission to update DNS."""
+    """This member's view of its own permission to update DNS."""
 
     @property
     def has_failed_test(self) -> bool:

@@ -50,7 +50,7 @@ class _Job:
 
 @dataclass(frozen=True)
 class _Running:
-    """What exists only while `ReloadService.run` does."""
+    """The state that exists only during `ReloadService.run`."""
 
     instance: Instance
     member: RolloutMember

@@ -15,7 +15,7 @@ from dnslb.model.windows import Window
 
 
 class MaintenanceChanges(NamedTuple):
-    """What has changed since the last `MaintenanceSchedule.update`. Names have no provider."""
+    """The changes since the last `MaintenanceSchedule.update`. Names have no provider."""
 
     names: frozenset[str] = frozenset()
     """The names whose active or next window is another."""

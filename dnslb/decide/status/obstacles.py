@@ -16,7 +16,7 @@ from dnslb.model.views.status import ChangeView, StatusAlert
 
 
 class ZoneFailure(NamedTuple):
-    """What a failing zone cannot write."""
+    """The changes that a failing zone cannot write."""
 
     refused_names: Collection[str]
     """The names that the provider refuses; empty if the whole zone fails."""
@@ -33,7 +33,7 @@ class ZoneFailure(NamedTuple):
 
 
 class UpdateFacts(NamedTuple):
-    """What is known about the update of one name. No default is an obstacle."""
+    """The known state of one name's update. No default is an obstacle."""
 
     name: str
     addresses: AbstractSet[str] = frozenset()

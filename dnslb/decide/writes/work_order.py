@@ -82,7 +82,7 @@ class WorkOrder:
 
     @property
     def evaluation_limit(self) -> int | None:
-        """How many of the queued names this pass evaluates; None for all.
+        """The number of queued names that this pass evaluates; None for all.
 
         Slices let the other agents' reports of a failure share its evaluations. They end once a
         plan is ready to be sent, because reports that keep queueing names would hold it back.
@@ -117,7 +117,7 @@ class WorkOrder:
 
     @property
     def due_mono(self) -> float:
-        """When the follow-up may stop waiting, even without an event."""
+        """The time at which the follow-up may stop waiting, even without an event."""
         if self._is_large_change and self._advancing_writes:
             return min(self.complete_pass_mono, self._stuck_mono)
         return self.complete_pass_mono

@@ -208,7 +208,7 @@ class RefusalQuarantine:
 
     @property
     def dormant_until_mono(self) -> float:
-        """When the next dormant withdrawal expires; infinite if there is none."""
+        """The next expiry of a dormant withdrawal; infinite if there is none."""
         failure_times = (suspect.failed_mono for suspect in self._dormant.values())
         return min(failure_times, default=float("inf")) + DORMANT_S_MAX
 

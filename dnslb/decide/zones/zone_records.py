@@ -21,7 +21,7 @@ from dnslb.model.state.decision_settings import Settings
 
 @dataclass(slots=True)
 class ZoneRecords:
-    """What the last read of a zone found, with our own writes since."""
+    """The records that the last read of a zone found, with our own writes since."""
 
     rrsets: dict[RRsetKey, RRset] = field(default_factory=dict)
     cnames: dict[str, str] = field(default_factory=dict)

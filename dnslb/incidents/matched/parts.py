@@ -45,7 +45,7 @@ _NOT_RECOVERED_NOTE = (
 
 
 class IncidentFacts(NamedTuple):
-    """What the parts need to know of their incident at one update."""
+    """The facts that the parts need about their incident at one update."""
 
     id: str
     members: Mapping[AlertKey, Severity]

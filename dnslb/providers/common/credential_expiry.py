@@ -43,7 +43,7 @@ _DAY_S = 86_400.0
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """How long before the expiry each severity begins."""
+    """The time before the expiry at which each severity begins."""
 
     warning_s: float
     critical_s: float

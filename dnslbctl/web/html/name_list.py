@@ -19,7 +19,7 @@ _OPTION = Markup('<option value="{0}">{0}</option>')
 
 
 class NameRow(NamedTuple):
-    """What a name's row shows, apart from its uptime."""
+    """The content of a name's row, apart from its uptime."""
 
     name: str
     state: str

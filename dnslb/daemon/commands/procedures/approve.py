@@ -8,7 +8,7 @@ from dnslb.model.views.status import ControllerStatus
 
 
 class Approve(Procedure):
-    """Also waits until the status shows the approval, which can take several passes."""
+    """Approves a change and waits until the status shows that, which can take several passes."""
 
     @override
     def is_settled(self, status: ControllerStatus) -> bool:

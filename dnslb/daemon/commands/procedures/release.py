@@ -9,7 +9,7 @@ from dnslb.model.views.status import ControllerStatus
 
 
 class Release(Procedure):
-    """With ``--delete``, waits until the records are gone or something blocks that."""
+    """Releases names; ``--delete`` waits until the records are gone or something blocks that."""
 
     @override
     async def prepare(self) -> None:

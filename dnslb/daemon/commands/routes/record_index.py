@@ -47,7 +47,7 @@ class RecordIndex:
 
     @cached_property
     def written_wall_by_value(self) -> Mapping[str, float]:
-        """When the last known write of an RRset that had each value was applied."""
+        """The time of the last known write of an RRset that had each value."""
         writes = sorted((c.applied_wall, c.before) for c in self.status.changes if c.applied_wall)
         wall_by_value: dict[str, float] = {}
         for applied_wall, values in writes:

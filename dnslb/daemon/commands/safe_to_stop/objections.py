@@ -69,7 +69,7 @@ NOT_LEADER = Objection(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StopFacts:
-    """What is known about drained addresses at one moment."""
+    """The known state of drained addresses at one moment."""
 
     status: ControllerStatus
     now: Now

@@ -26,7 +26,7 @@ _ABSENT_COUNT_MIN = 2
 
 @dataclass(slots=True)
 class SignHistory:
-    """What the passes of one check have shown about one sign."""
+    """The observations of one sign in the passes of one check."""
 
     counted_at: float
     """When the sign appeared, or last failed the check."""

@@ -45,7 +45,7 @@ class Sign(Enum):
 
 
 class Observation(NamedTuple):
-    """What one passing check shows about one sign. A check that cannot tell has no observation."""
+    """The presence of one sign in a passing check. A check that cannot tell has none."""
 
     sign: Sign
     is_shown: bool

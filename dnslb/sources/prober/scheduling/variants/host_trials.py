@@ -121,7 +121,7 @@ class HostTrials:
 
     @property
     def request(self) -> Monitor:
-        """What the check that starts now has to run."""
+        """The request for the check that starts now."""
         monitor = self.monitor
         if self.sent is Request.PLAIN:
             return port_check_of(monitor, monitor.port) if is_website_check(monitor) else monitor
@@ -266,7 +266,7 @@ class HostTrials:
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """When a check has run."""
+    """The start and end of a check."""
 
     started_at: float
     now: float
