@@ -26,6 +26,7 @@ from dnslb.journal.codec import input_codec, line_format
 from dnslb.journal.outages import month_file
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.state import decision_settings
+from dnslb.model.state.decision_rows import OwnedRRset
 from dnslb.model.state.notifier_state import NotifierState
 from dnslb.sources.etcd import codec as etcd_codec
 from dnslb.sources.prober.checks.spoken_protocols import ServerKey
@@ -51,7 +52,7 @@ TYPES_BY_FORMAT: Mapping[str, Mapping[str, Any]] = {
     "outages": {"line": month_file._Line},
     "state": {
         "file": state_codec._Envelope,
-        "content": state_codec._Document,
+        "content": state_codec._Document[OwnedRRset],
         "notifier": NotifierState,
         "spoken-protocols": list[ServerKey],
         "usual-statuses": dict[str, int],

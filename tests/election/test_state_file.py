@@ -54,6 +54,17 @@ async def test_state_survives_a_restart_and_the_guard_state_ages(tmp_path: Path)
     assert (await trio.Path(path).stat()).st_mode & 0o777 == 0o600
 
 
+def test_equal_owned_records_are_decoded_once() -> None:
+    owned = {
+        RRsetKey(f"{label}.example.org", "A"): OwnedRRset("example.org", 60, (address,))
+        for label, address in (("a", "192.0.2.1"), ("b", "192.0.2.2"), ("c", "192.0.2.1"))
+    }
+    decoded = from_bytes(to_bytes(SavedState(State(owned=owned))), "the file").state.owned
+    assert decoded == owned
+    first, _, third = decoded.values()
+    assert first is third
+
+
 @pytest.mark.slow
 async def test_state_of_20000_flapping_endpoints_fits_in_the_file(tmp_path: Path) -> None:
     path, clock = tmp_path / "state.json", FakeClock()
