@@ -61,6 +61,7 @@ from dnslb.journal.codec.line_format import (
 from dnslb.journal.codec.missing_kinds import with_check_kinds
 from dnslb.journal.codec.omitted_defaults import encode_without_defaults
 from dnslb.journal.codec.redaction import redact_discovered, redact_monitors, redact_settings
+from dnslb.journal.codec.shared_values import decode_sharing
 from dnslb.journal.codec.state_lines import StateLineDecoder, StateLineEncoder
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
@@ -379,7 +380,7 @@ def _decode_cached[T](raw_json: msgspec.Raw, value_type: type[T]) -> T:
     digest = hashlib.blake2b(memoryview(raw_json)).digest()
     value: T | None = _decode_cache.get(digest)
     if value is None:
-        value = msgspec.json.decode(with_check_kinds(raw_json), type=value_type)
+        value = decode_sharing(with_check_kinds(raw_json), value_type)
         _decode_cache[digest] = value
     return value
 
