@@ -15,6 +15,7 @@ from dnslb.journal.codec.line_format import (
     AnyLine,
     CorruptionMarker,
     EndpointLine,
+    InputLine,
     LoadBalancerLine,
     LoadBalancerRemovedLine,
 )
@@ -25,6 +26,9 @@ from dnslb.model.votes.availability import DrainPeriod, RecordedState, StateTran
 from dnslb.model.votes.health import VerdictState
 from dnslb.model.votes.spares import is_expected_failure, is_spare_gap
 
+_INPUT_LINE_KINDS = tuple(str(line.__struct_config__.tag) for line in InputLine.__subclasses__())
+HEALTH_LINE_KINDS = ("lb", "lb-gone", *_INPUT_LINE_KINDS)
+"""The kinds of lines that the timelines depend on. Any input shows that dnslb was running."""
 _HEALTH_BY_LB_STATE: dict[LoadBalancerState, VerdictState] = {
     "healthy": "up",
     "degraded": "up",

@@ -21,7 +21,7 @@ from dnslb.journal.codec.line_format import (
     StoredStateLine,
 )
 from dnslb.journal.dns_changes import CHANGE_LINE_KINDS, ChangeCollector
-from dnslb.journal.health_timeline import TimelineBuilder
+from dnslb.journal.health_timeline import HEALTH_LINE_KINDS, TimelineBuilder
 from dnslb.journal.outages.store import OutageStore
 from dnslb.journal.reader import (
     JournalFile,
@@ -178,11 +178,19 @@ class JournalArchive:
                     zones.update(rrset.zone for rrset in rrsets)
         return zones
 
-    def health(self, since_wall: float, name: str = "", *, ended: bool = False) -> HealthHistory:
+    def health(
+        self,
+        since_wall: float,
+        name: str = "",
+        *,
+        with_withdrawals: bool = True,
+        ended: bool = False,
+    ) -> HealthHistory:
         """Return the health timelines, drains and withdrawals since ``since_wall``.
 
         A DNS ``name`` selects its load balancers. Set ``ended`` if dnslb is not running, so that
-        the last known states are not extended to the present.
+        the last known states are not extended to the present. Without withdrawals, the open
+        file's DNS changes and log entries are not decoded, which are most of its lines.
         """
 
         def is_selected(lb: str) -> bool:
@@ -194,13 +202,17 @@ class JournalArchive:
         withdrawals: set[Withdrawal] = set()
         unconfirmed_writes: list[ChangeView] = []
         previous: JournalFile | None = None
-        for file, summary in self._summaries(self._files(since_wall), name=name):
+        line_kinds = () if with_withdrawals else HEALTH_LINE_KINDS
+        for file, summary in self._summaries(self._files(since_wall), line_kinds, name):
             if previous is None or not is_continued_by(previous, file):
                 builder.close_timelines()
             if file.header.jumped_s:
                 builder.shift(file.header.jumped_s)
             changes = (change for change in summary.health_changes if is_selected(change.lb))
             builder.add_file(changes, summary.last_step_wall)
+            previous = file
+            if not with_withdrawals:
+                continue
             withdrawals.update(summary.withdrawals)
             if unconfirmed_writes and file.header.first:
                 collector = self._follow_writes(unconfirmed_writes, file)
@@ -210,7 +222,6 @@ class JournalArchive:
                 unconfirmed_writes = [
                     w for w in summary.unconfirmed_writes if is_selected(w.key.name)
                 ]
-            previous = file
         is_end_missing = previous is not None and previous.is_next_unreadable
         if ended or is_end_missing or self.unwritable_since_wall is not None:
             builder.close_timelines()
