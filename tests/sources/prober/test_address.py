@@ -3,7 +3,7 @@
 import pytest
 
 from dnslb.model.votes.health import DOWN, UNKNOWN, UP
-from dnslb.sources.prober.result import REFUSED, CheckResult
+from dnslb.sources.prober.result import REFUSED, RETRY_RESULT, CheckResult
 from dnslb.sources.prober.scheduling.limits import HANDSHAKES_MAX
 from tests.sources.prober.hosting_sim import TURN_S, Application, HostingSim
 from tests.sources.prober.schedule_sim import monitor_list
@@ -44,6 +44,17 @@ def test_rechecks_run_once_each_in_the_order_of_their_requests() -> None:
     assert sim.run(6).request_count(pages) == len(pages)
     assert sorted(pages, key=sim.start_times_by_monitor.get) == pages
     assert all(sim.schedule.rechecks.has_settled_since(page, since, sim.now) for page in pages)
+
+
+def test_retry_of_a_failure_beside_an_idle_connection_overtakes_other_rechecks() -> None:
+    sim = started()
+    *others, broken_page = sim.pages_by_due_time()
+    sim.fail([broken_page], RETRY_RESULT)
+    sim.recheck([broken_page, *others])
+    while not sim.run(0.1).request_count([broken_page]):
+        pass
+    sim.run(0.02).fail([broken_page])
+    assert sim.run(4 * TURN_S).reported([broken_page]) == {DOWN}
 
 
 def test_sweep_overtakes_other_rechecks() -> None:
