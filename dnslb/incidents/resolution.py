@@ -2,13 +2,14 @@
 
 An alert also stops firing when dnslb loses the data to evaluate it, or when a worse one replaces
 it. The log then calls it closed rather than resolved, and its incident stays open. This is the case
-while health is unknown, while a source or zone cannot be read, while there is no leader, and while
-the name has a total outage (rule 7 of `paging.md`). Removing a name from all instances does end its
-alerts.
+while health is unknown, while the websites that could show it await their first checks, while a
+source or zone cannot be read, while there is no leader, and while the name has a total outage (rule
+7 of `paging.md`). Removing a name from all instances does end its alerts.
 
 Each rule returns its reason as a clause for the log, or "" if the alert has ended.
 """
 
+import re
 from collections.abc import Callable, Iterable
 
 from dnslb.api.alert_key import AlertKey
@@ -24,6 +25,7 @@ type GetClusterReason = Callable[[str, str], str]
 
 STILL_IN_DNS = "the failed address is not known to have left DNS"
 _REPORTED_ELSEWHERE = "the failure is now reported in another alert"
+_DATE_RE = re.compile(r"\d{4}-\d\d-\d\d")
 
 
 def unresolved_reason(
@@ -147,6 +149,19 @@ def _pause_reason(status: ControllerStatus, subject: str, addresses: frozenset[s
     return STILL_IN_DNS if unhealthy else ""
 
 
+def _certificate_reason(status: ControllerStatus, key: AlertKey) -> str:
+    """The subject is a date for the servers' certificates, and a path for a client certificate."""
+    is_about_servers = _DATE_RE.fullmatch(key.subject)
+    return _responses_reason(status.loadbalancers.values()) if is_about_servers else ""
+
+
+def _responses_reason(views: Iterable[LoadBalancerView]) -> str:
+    """Return a reason if a website has no result yet. Among hundreds, that can take minutes."""
+    if any(view.lacks_website_results for view in views):
+        return _unchecked("the first website checks are running")
+    return ""
+
+
 _REASON_BY_KIND: dict[str, Callable[[ControllerStatus, AlertKey], str]] = {
     Kind.STEERING: _steering_reason,
     Kind.DECLARATION_REFUSED: _declaration_reason,
@@ -157,6 +172,9 @@ _REASON_BY_KIND: dict[str, Callable[[ControllerStatus, AlertKey], str]] = {
     Kind.UNSTABLE: _instability_reason,
     Kind.SITE_DOWN: _site_reason,
     Kind.SITE_DEGRADED: _site_reason,
+    Kind.CERTIFICATE_EXPIRES: _certificate_reason,
+    Kind.RESPONSE_STALE: lambda status, _: _responses_reason(status.loadbalancers.values()),
+    Kind.RESPONSE_STATIC: lambda status, _: _responses_reason(status.loadbalancers.values()),
 }
 
 
@@ -205,6 +223,8 @@ def _name_reason(
         return reason
     if key.kind == Kind.DISAGREEMENT:
         return _frozen_reason(view) or _unknown_name_reason(view)
+    if key.kind == Kind.VISITORS:
+        return _responses_reason([view])
     if not _depends_on_health(key.kind):
         return ""
     # `all-down` replaces the other alerts about failed servers. An obstacle's incident still ends.

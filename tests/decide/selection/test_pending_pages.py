@@ -172,6 +172,31 @@ def test_alternative_resolves_no_incident_and_makes_no_drain_safe() -> None:
     assert not sim.command("drain", A).ok
 
 
+@pytest.mark.parametrize(
+    "key",
+    [
+        AlertKey("visitors", WWW),
+        AlertKey("certificate-expires", "2027-01-08"),
+        AlertKey("response-stale", "health checks"),
+        AlertKey("response-static", "health checks"),
+    ],
+    ids=lambda key: key.kind,
+)
+def test_alert_about_a_response_does_not_resolve_before_the_first_results(key: AlertKey) -> None:
+    sim = restarted()
+    report_ports(sim)
+    assert unresolved_reason(sim.status, key, frozenset())
+    report_ports(sim, page_vote=UP)
+    assert not unresolved_reason(sim.status, key, frozenset())
+
+
+def test_renewed_client_certificate_does_not_wait_for_the_first_results() -> None:
+    sim = restarted()
+    report_ports(sim)
+    key = AlertKey("certificate-expires", "/etc/dnslb/client.crt")
+    assert not unresolved_reason(sim.status, key, frozenset())
+
+
 def test_agents_without_anchors_withdraw_nothing() -> None:
     sim = restarted(anchors=(Monitor("tcp", ANCHOR, 443),))
     report_ports(sim, C, ANCHOR, seconds=20)
