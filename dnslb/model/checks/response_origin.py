@@ -72,7 +72,8 @@ def origin_of(status: int, headers: Mapping[str, str], body: bytes) -> Origin | 
         return "file"
     if 300 <= status < 400 and _ABSOLUTE_URL_RE.match(headers.get("location", "")):
         return "redirect"  # A login gateway's cannot be told from the application's own.
-    if _DEFAULT_PAGE_RE.search(body[:STOCK_PAGE_BYTES_MAX]) or _is_caddy_default(status, headers):
+    is_caddy_default = status == 200 and is_empty_from_caddy(headers)
+    if is_caddy_default or _DEFAULT_PAGE_RE.search(body[:STOCK_PAGE_BYTES_MAX]):
         return "proxy"
     return None
 
@@ -141,11 +142,10 @@ def parse_http_date(date_text: str) -> int | None:
         return None
 
 
-def _is_caddy_default(status: int, headers: Mapping[str, str]) -> bool:
-    """Return whether this is the empty 200 that Caddy sends if no handler matches a request."""
+def is_empty_from_caddy(headers: Mapping[str, str]) -> bool:
+    """Return whether this is the empty response that Caddy sends if no handler or file matches."""
     return (
-        status == 200
-        and headers.get("server") == "Caddy"
+        headers.get("server") == "Caddy"
         and headers.get("content-length") == "0"
         and "content-type" not in headers
         and "via" not in headers

@@ -11,6 +11,7 @@ STYLE = "<style>" + ".error { color: red }" * 200 + "</style>"
     "page",
     [
         "<html>Sorry, we will be back soon</html>",
+        "<title>Shop</title>We will be back soon",
         "<TITLE>502 Bad Gateway</TITLE>",
         f"<title>Shop</title>{STYLE}<h1 class='big'>We&rsquo;ll be\n <em>right</em>&nbsp;back</h1>",
         "<title>Wartungsarbeiten</title>",
@@ -27,6 +28,7 @@ def test_heading_that_reports_a_failure(page):
         "",
         "<title>Terror in the deep</title>",
         f"<title>Boilers</title>{STYLE}<nav>Maintenance</nav><h1>Welcome</h1><h1>Error</h1>",
+        "<title>Boilers</title><a href='/'>Home</a> <a href='/m'>Maintenance</a>",
         "<title>App</title><noscript>Sorry, this needs JavaScript</noscript>",
         "<div id='app' class='error'></div><script>console.error('Sorry')</script>",
     ],

@@ -163,9 +163,10 @@ JSON_404 = response(404, "Content-Type: application/json", '{"detail": "Not Foun
 HTML_404 = response(404, "Content-Type: text/html", "<h1>Not Found</h1>")
 TRAEFIK_404 = response(404, "Content-Type: text/plain; charset=utf-8", "404 page not found\n")
 NGINX_404 = response(404, "Content-Type: text/html", "<hr><center>nginx</center>")
+CADDY_404 = response(404, "Server: Caddy\r\nContent-Length: 0")
 
 
-@pytest.mark.parametrize("stock_page", [TRAEFIK_404, NGINX_404])
+@pytest.mark.parametrize("stock_page", [TRAEFIK_404, NGINX_404, CADDY_404])
 @pytest.mark.parametrize("own_page", [JSON_404, HTML_404])
 def test_proxy_that_has_lost_its_route_fails(own_page, stock_page) -> None:
     api = Website(own_page, own_page, status=404)

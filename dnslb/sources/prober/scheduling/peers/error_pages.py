@@ -2,7 +2,7 @@
 
 With status 200, such a page has the same headers as a website that was converted to files, so only
 its words tell them apart. The heading is the title and the first ``h1``, or the start of a page
-that has neither. The rest is ignored, because menus and articles may mention anything.
+without an ``h1``. The rest is ignored, because menus and articles may mention anything.
 """
 
 import html
@@ -12,7 +12,7 @@ _SEARCHED_BYTES_MAX = 16 * 1024
 _HEADING_CHARS_MAX = 200
 _TITLE_RE = re.compile(rb"<title[^<>]*>([^<]{1,200})</title>", re.IGNORECASE)
 _FIRST_HEADING_RE = re.compile(rb"<h1[^<>]*>(.{1,500}?)</h1>", re.IGNORECASE | re.DOTALL)
-_CODE_START_RE = re.compile(rb"<(?:no)?script|<style", re.IGNORECASE)
+_MENU_OR_CODE_RE = re.compile(rb"<(?:a|nav|script|noscript|style)\b", re.IGNORECASE)
 _TAG_RE = re.compile(r"<[^<>]*>")
 _FAILURE_WORDS = (
     r"\berror\b|\b50[0-4]\b|maintenance|unavailable|\bsorry\b|went wrong|\bis down\b",
@@ -39,8 +39,7 @@ def is_error_page(page: bytes, usual_title: bytes) -> bool:
 def _heading_of(page: bytes) -> bytes:
     start = page[:_SEARCHED_BYTES_MAX]
     match = _FIRST_HEADING_RE.search(start)
-    heading = title_of(start) + b" " + (match[1] if match else b"")
-    return heading.strip() or _CODE_START_RE.split(start)[0]
+    return title_of(start) + b" " + (match[1] if match else _MENU_OR_CODE_RE.split(start)[0])
 
 
 def _failure_words(markup: bytes) -> set[str]:

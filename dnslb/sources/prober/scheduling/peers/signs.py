@@ -4,7 +4,7 @@ No sign is a failure by itself, because it may be normal for a name: its clients
 certificates, or its website may be static. `comparison` decides that.
 
 An expired certificate of an unverified https check counts only if it covers the name. The stock 404
-pages are those of nginx, Apache, HAProxy and Traefik, which appear after a lost route.
+pages are those of nginx, Apache, HAProxy, Traefik and Caddy, which appear after a lost route.
 """
 
 from collections.abc import Iterator
@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from dnslb.model.checks.check_failure_reason import EXPIRED_NOTICE, Reason
 from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.response_origin import is_empty_from_caddy
 from dnslb.sources.prober.checks.service_base import TlsPass
 from dnslb.sources.prober.checks.services.smtp import BrokenTlsPass
 from dnslb.sources.prober.checks.web.codec import CheckResponse
@@ -87,7 +88,8 @@ def _observe_not_found(success: HttpSuccess) -> Iterator[Observation]:
     """Recognize the proxy by its page; a release may change the application's content type."""
     response = success.response
     origin = success.origin_sign
-    if origin == "proxy" or response.body_prefix.strip() == _TRAEFIK_NOT_FOUND:
+    is_traefik = response.body_prefix.strip() == _TRAEFIK_NOT_FOUND
+    if origin == "proxy" or is_traefik or is_empty_from_caddy(response.headers):
         yield Observation(Sign.PROXY_ERROR_PAGE, True)
     elif origin == "none":
         # A check does not wait for the body, so a stock page may be yet to arrive.
