@@ -24,7 +24,6 @@ from dnslb.model.names import plain_name
 NEIGHBOURS_MAX = 20
 _SCHEDULE_FIELDS = ("interval_s", "kind", "unverified", "usual_statuses")
 """The fields with which a check keeps its votes: when it runs, and what detection adds to it."""
-_schedule_of = attrgetter(*_SCHEDULE_FIELDS)
 without_schedule = attrgetter(*(f.name for f in fields(Monitor) if f.name not in _SCHEDULE_FIELDS))
 """Returns a monitor's key, which stays the same when only those fields change."""
 
@@ -218,12 +217,18 @@ class MonitorList:
         return {monitor: i for i, monitor in enumerate(self.monitors)}
 
     @cached_property
-    def _schedule_indexes_by_check(self) -> dict[object, dict[object, int]]:
-        """The monitors' indexes, keyed by the check without its schedule, and then by that."""
-        indexes: dict[object, dict[object, int]] = {}
-        for index, monitor in enumerate(self.monitors):
-            indexes.setdefault(without_schedule(monitor), {})[_schedule_of(monitor)] = index
-        return indexes
+    def _monitors_by_hash(self) -> dict[int, list[Monitor]]:
+        """The monitors by their hash, which omits the schedule.
+
+        Keys from `without_schedule` would take twice as much memory as the monitors themselves.
+        """
+        return group_by(self.monitors, hash)
+
+    def _with_any_schedule(self, monitor: Monitor) -> list[Monitor]:
+        """Return our monitors that are the same check as ``monitor``, apart from the schedule."""
+        check = without_schedule(monitor)
+        candidates = self._monitors_by_hash.get(hash(monitor), ())
+        return [candidate for candidate in candidates if without_schedule(candidate) == check]
 
     def find_in(self, other: MonitorList, monitor: Monitor) -> int | None:
         """Return the index in ``other`` of one of our monitors, or None if it lacks that check.
@@ -234,14 +239,13 @@ class MonitorList:
         """
         if (index := other.index_of.get(monitor)) is not None:
             return index
-        check = without_schedule(monitor)
-        if (theirs := other._schedule_indexes_by_check.get(check)) is None:
+        if not (theirs := other._with_any_schedule(monitor)):
             return None
-        own = self._schedule_indexes_by_check[check]
-        unmatched_schedules = [schedule for schedule in own if schedule not in theirs]
-        unmatched_indexes = [i for schedule, i in theirs.items() if schedule not in own]
-        index_by_schedule = dict(zip(unmatched_schedules, unmatched_indexes, strict=False))
-        return index_by_schedule.get(_schedule_of(monitor))
+        own = self._with_any_schedule(monitor)
+        own_unmatched = (candidate for candidate in own if candidate not in theirs)
+        their_unmatched = (candidate for candidate in theirs if candidate not in own)
+        match = dict(zip(own_unmatched, their_unmatched, strict=False)).get(monitor)
+        return None if match is None else other.index_of[match]
 
     def indexes_in(self, other: MonitorList) -> list[int]:
         """Return the index of each monitor in ``other``, or its length for one that it lacks."""

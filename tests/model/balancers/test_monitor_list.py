@@ -58,3 +58,19 @@ def test_check_with_a_new_interval_succeeds_only_one_that_was_removed(
     old = MonitorList(tuple(replace(MONITORS[0], interval_s=s) for s in old_intervals_s))
     new = MonitorList(tuple(replace(MONITORS[0], interval_s=s) for s in new_intervals_s))
     assert new.indexes_in(old) == expected
+
+
+@pytest.mark.parametrize(
+    ("changes", "expected"),
+    [
+        ({"interval_s": 20}, 0),
+        ({"kind": "website"}, 0),
+        ({"unverified": "any"}, 0),
+        ({"usual_statuses": (403,)}, 0),
+        ({"expect": (200, 499)}, None),
+        ({"interval_s": 20, "generation": 1}, None),
+    ],
+)
+def test_check_is_found_only_if_nothing_but_its_schedule_differs(changes, expected):
+    changed = replace(MONITORS[0], **changes)
+    assert MonitorList((changed,)).find_in(MonitorList(tuple(MONITORS)), changed) == expected
