@@ -12,11 +12,18 @@ from dnslb.model.balancers.auto_checks.endpoints import (
 )
 from dnslb.model.balancers.auto_checks.kinds import WEB_PROTOCOLS, detection_protocols
 from dnslb.model.balancers.loadbalancer import AutoCheckSet, EndpointSpec
+from dnslb.model.caches import clearable_cache
 from dnslb.model.checks.monitor import (
     HTTP_PORTS,
 )
 
 _NO_AUTO_CHECKS = AutoCheckSet()
+
+
+@clearable_cache(256)
+def _shared_addresses(addresses: frozenset[str]) -> frozenset[str]:
+    """Return the same object for all names with these addresses; even an empty set is large."""
+    return addresses
 
 
 def checks_before_detection(
@@ -32,7 +39,7 @@ def checks_before_detection(
     """
     if not servers:
         return _NO_AUTO_CHECKS
-    never_passed = frozenset(endpoint.address for endpoint in servers)
+    never_passed = _shared_addresses(frozenset(endpoint.address for endpoint in servers))
     page_checks = tuple(page_checks) or detection_checks(servers)
     port_checks = tcp_checks(servers, WEB_PROTOCOLS)
     return AutoCheckSet(tuple(servers), page_checks, port_checks, never_passed, options_path)
@@ -60,11 +67,12 @@ def checks_after_detection(
     servers: Sequence[EndpointSpec], result: StoredAutoCheck, options_path: str
 ) -> AutoCheckSet:
     """Return the detected checks, and those that would show that a stronger one works."""
+    addresses = frozenset(server.address for server in servers)
     return AutoCheckSet(
         tuple(servers),
         tuple(e for server in servers for e in expand_check(server, result.check, options_path)),
         _stronger_checks(servers, result),
-        frozenset(server.address for server in servers).difference(result.passed_addresses),
+        _shared_addresses(addresses.difference(result.passed_addresses)),
         options_path,
         result.failed_addresses,
     )

@@ -26,6 +26,7 @@ import math
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
+from sys import intern
 from typing import Literal, NamedTuple, Protocol
 
 from dnslb.model.balancers.auto_checks.kinds import is_options_check, is_paced_url
@@ -249,4 +250,5 @@ def server_key(monitor: Monitor) -> str:
 
 def website_key(monitor: Monitor) -> str:
     """Return the `Website.key` of a check, which is stored."""
-    return f"{server_key(monitor)} {monitor.other_host or monitor.host_header}{monitor.path}"
+    host = monitor.other_host or monitor.host_header
+    return intern(f"{server_key(monitor)} {host}{monitor.path}")
