@@ -1,5 +1,7 @@
 """A check that differs only in its interval keeps its vote when the monitor list changes."""
 
+import gc
+import weakref
 from dataclasses import replace
 
 import pytest
@@ -44,6 +46,18 @@ def test_votes_last_until_the_pages_are_checked_at_their_new_interval(old_s, new
         assert (report.votes, report.reasons, report.is_complete) == (votes, reasons, True)
         sim.run(new_s / 20)
     assert sim.run(new_s).request_count(sim.pages[1:]) == 11
+
+
+def test_replaced_probes_are_freed_without_a_garbage_collection():
+    sim = HostingSim(name_count=12, interval_s=20)
+    references = [weakref.ref(sim.schedule.probes[page]) for page in sim.pages]
+    relearned = (replace(monitor, generation=1) for monitor in sim.schedule.probes)
+    gc.disable()
+    try:
+        sim.schedule.set_monitors(monitor_list(*relearned), sim.now)
+        assert [reference() for reference in references] == [None] * len(sim.pages)
+    finally:
+        gc.enable()
 
 
 def test_kept_vote_expires_by_the_new_interval_after_its_next_result():
