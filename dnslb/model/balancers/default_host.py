@@ -20,10 +20,18 @@ from dnslb.model.balancers.loadbalancer import EndpointSpec, LoadBalancer
 from dnslb.model.checks.monitor import HTTP_PORTS, HTTP_PROTOCOLS, Monitor
 
 
+def has_web_port(monitor: Monitor) -> bool:
+    return monitor.port in HTTP_PORTS.values()
+
+
+def may_be_client_request(monitor: Monitor) -> bool:
+    """Return whether a URL may be one of the name's website, and not of a management port."""
+    return has_web_port(monitor) or monitor.path in (None, "", "/")
+
+
 def is_website_url(monitor: Monitor) -> bool:
     """Return whether a check's URL is one that gets a default host."""
-    has_web_port = monitor.port in HTTP_PORTS.values()
-    return monitor.protocol in HTTP_PROTOCOLS and has_web_port and bool(monitor.path)
+    return monitor.protocol in HTTP_PROTOCOLS and has_web_port(monitor) and bool(monitor.path)
 
 
 def with_default_host(endpoint: EndpointSpec, host: str) -> EndpointSpec:

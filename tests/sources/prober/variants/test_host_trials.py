@@ -5,6 +5,8 @@ import pytest
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.model.votes.health import DOWN, UP
+from dnslb.sources.prober.checks.web.codec import CheckResponse
+from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.refusals import REFUSAL_GAP_S
 from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from dnslb.sources.prober.scheduling.websites import WebsiteMemory
@@ -14,6 +16,16 @@ A, B = "192.0.2.1", "192.0.2.2"
 WWW = "www.example.org"
 URL = {"port": 8080, "path": "/", "other_host": WWW}
 FRONT_PAGE = {**URL, "port": 80, "kind": "website", "host_header": WWW, "interval_s": 10.0}
+HEALTH_PATH = {**URL, "path": "/health"}
+DEFAULT_PAGE = b"Content-Type: text/html\r\nContent-Length: 900\r\n\r\n<title>web</title>"
+NAMED_PAGE = DEFAULT_PAGE.replace(b"web", b"shop")
+
+
+def success_with(page, status=200):
+    success = HttpSuccess(*PASS_RESULT)
+    success.status, success.is_https, success.host = status, False, WWW
+    success.response = CheckResponse(status, is_expected=True, raw_data=page)
+    return success
 
 
 class HostSim(ScheduleSim):
@@ -22,6 +34,7 @@ class HostSim(ScheduleSim):
     def __init__(self, plain=(200, 200), named=(200, 200), memory=None, fields=URL):
         self.plain = dict(zip((A, B), plain, strict=True))
         self.named = dict(zip((A, B), named, strict=True))
+        self.named_page = NAMED_PAGE
         self.named_duration_s = 0.01
         self.named_times = []
         """When server A got each named request."""
@@ -35,8 +48,9 @@ class HostSim(ScheduleSim):
             self.named_times.append(now)
         status = (self.named if is_named else self.plain)[request.host]
         failure = CheckResult(False, Reason("status", status=status))
+        success = success_with(self.named_page if is_named else DEFAULT_PAGE)
         return (
-            PASS_RESULT if status == 200 else failure,
+            success if status == 200 else failure,
             self.named_duration_s if is_named else 0.01,
         )
 
@@ -103,6 +117,43 @@ def test_port_that_begins_to_reject_the_name_stays_up():
     assert not any(DOWN in votes for _, votes, _ in sim.reports)
 
 
+@pytest.mark.parametrize("is_hardened_later", [False, True])
+@pytest.mark.parametrize(
+    ("fields", "page"),
+    [(URL, DEFAULT_PAGE), (HEALTH_PATH, DEFAULT_PAGE), (HEALTH_PATH, NAMED_PAGE)],
+    ids=["front page", "health path", "health path with a default host"],
+)
+def test_management_port_may_reject_unknown_hosts_with_503(fields, page, is_hardened_later):
+    sim = HostSim(named=(200 if is_hardened_later else 503, 200), fields=fields)
+    sim.named_page = page
+    sim.votes_after(60)
+    sim.named[A] = 503
+    sim.votes_after(300)
+    sim.named[B] = 503
+    assert sim.votes_after(300) == [UP, UP]
+    assert not any(DOWN in votes for _, votes, _ in sim.reports)
+
+
+@pytest.mark.parametrize(
+    ("port", "page", "vote"),
+    [
+        (80, DEFAULT_PAGE, DOWN),
+        (8080, DEFAULT_PAGE.replace(b"text/html", b"application/json"), DOWN),
+        (8080, DEFAULT_PAGE.replace(b"900", b"9000"), DOWN),
+        (8080, b"Last-Modified: Fri, 01 Jan 2027 00:00:00 GMT\r\n" + DEFAULT_PAGE, DOWN),
+        (8080, DEFAULT_PAGE.replace(b"900", b"917") + b"12:00:01", UP),
+        (8080, DEFAULT_PAGE.removesuffix(b"<title>web</title>"), UP),
+        (8080, b"Content-Ty", UP),
+    ],
+)
+def test_name_counts_on_a_web_port_or_with_a_page_of_its_own(port, page, vote):
+    sim = HostSim(fields={**URL, "port": port})
+    sim.named_page = page
+    sim.votes_after(10)
+    sim.named[A] = 503
+    assert sim.votes_after(30) == [vote, UP]
+
+
 def test_restart_does_not_repeat_a_refused_trial():
     sim = HostSim(named=(403, 403))
     sim.votes_after(10)
@@ -124,8 +175,9 @@ def test_name_that_is_nearly_too_slow_for_the_timeout_does_not_count():
     assert not any(DOWN in votes for _, votes, _ in sim.reports)
 
 
-def test_name_alone_decides_on_servers_that_know_no_other_host():
-    sim = HostSim(plain=(404, 404))
+@pytest.mark.parametrize("fields", [URL, HEALTH_PATH])
+def test_name_alone_decides_on_servers_that_know_no_other_host(fields):
+    sim = HostSim(plain=(404, 404), fields=fields)
     assert sim.votes_after(10) == [UP, UP]
     assert not any(DOWN in votes for _, votes, _ in sim.reports)
     sim.named[A] = 404

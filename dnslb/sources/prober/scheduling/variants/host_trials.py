@@ -5,6 +5,12 @@ name. One regular check sends the named request as a *trial*. Once that has pass
 alternate, and stay with a request that fails. The plain one keeps counting, because it may go to a
 virtual host that exists only to report the server's health.
 
+**A pass counts only if it has reached the name's website.** A management port may accept any host
+today and reject unknown ones tomorrow, with the same 503 as for a failed application. Clients send
+the named request to ports 80 and 443 themselves. On another port, it must ask for the front page,
+and some server must have answered it with another page than the plain request. A health path on
+such a port gets no trial while the plain request works.
+
 | named request      | in a trial                              | after a pass |
 |--------------------|-----------------------------------------|--------------|
 | passes             | a pass, if it took under half the limit | a pass       |
@@ -30,6 +36,7 @@ from enum import Enum, auto
 from dnslb.model.balancers.auto_checks.endpoints import port_check_of
 from dnslb.model.balancers.auto_checks.kinds import is_website_check
 from dnslb.model.balancers.auto_checks.responses import BAD_HOST_CODES, is_application_failure
+from dnslb.model.balancers.default_host import has_web_port, may_be_client_request
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web.codec import CUT_SHORT_RESULT
@@ -37,6 +44,7 @@ from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.checks.web.request_target import server_name
 from dnslb.sources.prober.refusals import REFUSAL_GAP_S, RefusalLedger, is_refusal
 from dnslb.sources.prober.result import CheckResult
+from dnslb.sources.prober.scheduling.variants.page_traits import PageTraits, traits_of
 from dnslb.sources.prober.scheduling.websites import WebsiteValues, website_key
 
 RETRY_S_MIN = 10.0
@@ -66,7 +74,7 @@ class HostMemory:
         self._stored = stored
         self._own_key = f"{website_key(monitor)} knows its name"
         url = f"{monitor.protocol}://{monitor.other_host}{monitor.path}"
-        self._named_key = f"{url} has passed"
+        self._named_key = f"{url} has passed on port {monitor.port}"
         self._plain_key = f"{url} has passed without its name"
 
     @property
@@ -82,7 +90,7 @@ class HostMemory:
 
     @property
     def has_named_passed(self) -> bool:
-        """Whether the named request has passed on any server."""
+        """Whether the named request has passed on this port of any server."""
         return bool(self._stored.get(self._named_key))
 
     @property
@@ -110,6 +118,8 @@ class HostTrials:
     _has_plain_result: bool = False
     _is_plain_misdirected: bool = False
     """Whether the plain request has just failed as one for an unknown host does."""
+    _plain_traits: PageTraits | None = None
+    """The latest response to the plain request, while a trial would be compared with it."""
     _has_named_reached_app: bool = False
     _named_failed_at: float = math.inf
     """When the named request began to fail."""
@@ -134,7 +144,7 @@ class HostTrials:
             return True
         if is_website_check(self.monitor):
             return False
-        return self._memory.has_plain_passed or not self._is_plain_misdirected
+        return not self._needs_name
 
     @property
     def has_main_response(self) -> bool:
@@ -156,15 +166,21 @@ class HostTrials:
         else:
             self.sent = Request.NAMED
 
+    @property
+    def _needs_name(self) -> bool:
+        """Whether the servers seem not to know the host of the plain request."""
+        return self._is_plain_misdirected and not self._memory.has_plain_passed
+
     def _is_trial_due(self, now: float) -> bool:
+        if self._memory.has_plain_passed and not may_be_client_request(self.monitor):
+            return False
         if self._memory.has_named_passed and self._was_trial_5xx:
             return True
         if now < self._retry_at:
             return False
         if not self._has_plain_result:
             return self._memory.has_named_passed or is_website_check(self.monitor)
-        is_unproven = self._is_plain_misdirected and not self._memory.has_plain_passed
-        return Request.PLAIN in self._passed_at or is_unproven
+        return Request.PLAIN in self._passed_at or self._needs_name
 
     def _begin_trial(self, now: float) -> bool:
         if not self._refusals.begin_trial(self.monitor.host, now, self.monitor.timeout_s):
@@ -216,6 +232,8 @@ class HostTrials:
         self._is_plain_misdirected = was_connected and is_misdirected(result)
         if result.healthy:
             self._memory.record_plain_pass()
+            if may_be_client_request(self.monitor) and not self._is_name_known_as_website:
+                self._plain_traits = traits_of(result)
             result = _PORT_ONLY_RESULT if is_website_check(self.monitor) else result
         refusal, self._suspected_refusal = self._suspected_refusal, None
         if refusal is not None and result.healthy:
@@ -229,9 +247,21 @@ class HostTrials:
     def _does_trial_count(self, result: CheckResult, timing: Timing) -> bool:
         if result.healthy:
             # The operator has chosen the timeout for the plain request, which may be much faster.
-            return timing.elapsed_s < self.monitor.timeout_s / 2
+            is_fast = timing.elapsed_s < self.monitor.timeout_s / 2
+            return is_fast and self._has_reached_website(result)
         self._was_trial_5xx = result.http_status >= 500
         return self._was_trial_5xx and self._memory.has_named_passed
+
+    @property
+    def _is_name_known_as_website(self) -> bool:
+        return has_web_port(self.monitor) or self._memory.has_named_passed
+
+    def _has_reached_website(self, success: CheckResult) -> bool:
+        """Return whether a trial has passed at the name's website, and not at a catch-all host."""
+        if self._is_name_known_as_website or self._needs_name:
+            return True
+        plain, named = self._plain_traits, traits_of(success)
+        return plain is not None and named is not None and named.differs_from(plain)
 
     def _drop_name(self, failure: CheckResult, now: float) -> None:
         """Go back to trials, because the server no longer seems to know the name."""
