@@ -47,7 +47,8 @@ class HostSim(ScheduleSim):
         if is_named and request.host == A:
             self.named_times.append(now)
         status = (self.named if is_named else self.plain)[request.host]
-        failure = CheckResult(False, Reason("status", status=status))
+        reason = status if isinstance(status, Reason) else Reason("status", status=status)
+        failure = CheckResult(False, reason)
         success = success_with(self.named_page if is_named else DEFAULT_PAGE)
         return (
             success if status == 200 else failure,
@@ -71,6 +72,7 @@ class HostSim(ScheduleSim):
     ("plain", "named", "reason"),
     [
         (200, 502, f"HTTP 502 for {WWW}"),
+        (200, Reason("certificate-expired"), f"the certificate has expired for {WWW}"),
         (404, 200, "HTTP 404"),
         (503, 503, "HTTP 503"),
         (404, 404, "HTTP 404"),

@@ -98,6 +98,7 @@ class TrustStore:
         self._default_context: ssl.SSLContext | CheckResult | None = None
         self._other_contexts: dict[_ContextKey, ssl.SSLContext | CheckResult] = {}
         self.expiries: dict[Monitor, float] = {}
+        self._named_expiries: dict[Monitor, float] = {}
         self.valid_until: dict[Monitor, float] = {}
         self.expiring_clients: dict[Monitor, ClientIdentity] = {}
         self._identities = WeakKeyDictionary[ssl.SSLContext, ClientIdentity]()
@@ -183,9 +184,29 @@ class TrustStore:
         if monitor in self.expiring_clients:
             self.expiring_clients[successor] = self.expiring_clients.pop(monitor)
 
+    def adopt_named_expiry(self, request: Monitor, monitor: Monitor) -> None:
+        """Move the expiry that a check's request with the published name has found to the check.
+
+        It is kept apart, because the check's other request may get another certificate.
+        """
+        self._named_expiries.pop(monitor, None)
+        if request in self.expiries:
+            self._named_expiries[monitor] = self.expiries.pop(request)
+
+    def forget_named_expiry(self, monitor: Monitor) -> None:
+        self._named_expiries.pop(monitor, None)
+
+    def earliest_expiries(self) -> dict[Monitor, float]:
+        """Return when the first certificate of each check expires, if that is soon."""
+        expiries = dict(self.expiries)
+        for monitor, expires_wall in self._named_expiries.items():
+            expiries[monitor] = min(expires_wall, expiries.get(monitor, expires_wall))
+        return expiries
+
     def retain_expiries(self, monitors: Container[Monitor]) -> None:
         """Forget the certificate expiry times of all monitors except the given ones."""
         self.expiries = {m: expiry for m, expiry in self.expiries.items() if m in monitors}
+        self._named_expiries = {m: at for m, at in self._named_expiries.items() if m in monitors}
         self.valid_until = {m: expiry for m, expiry in self.valid_until.items() if m in monitors}
         self.expiring_clients = {
             m: identity for m, identity in self.expiring_clients.items() if m in monitors

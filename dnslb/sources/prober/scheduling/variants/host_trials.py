@@ -16,6 +16,7 @@ such a port gets no trial while the plain request works.
 | passes             | a pass, if it took under half the limit | a pass       |
 | 5xx                | a failure, if another server has passed | a failure    |
 | times out, is cut  | a new trial, after twice the last delay | a failure    |
+| certificate expired| the same, but at least 11 minutes       | a failure    |
 | anything else      | the same, but at least 11 minutes       | a new trial  |
 
 The first failure of a named request is followed by a plain one. If that fails too, the name is not
@@ -147,6 +148,11 @@ class HostTrials:
         return not self._needs_name
 
     @property
+    def alternates(self) -> bool:
+        """Whether both requests count."""
+        return self._memory.knows_name and self.counts_plain
+
+    @property
     def has_main_response(self) -> bool:
         """Whether the latest response is from the request whose content is examined.
 
@@ -203,7 +209,7 @@ class HostTrials:
                 return None
             self._memory.knows_name = True
             self._retry_delay_s = RETRY_S_MIN
-        elif was_connected and is_misdirected(result) and not result.reason.may_be_rate_limit:
+        elif was_connected and _may_have_forgotten_name(result):
             if is_website_check(self.monitor):
                 self._drop_name(result, timing.now)
                 return None
@@ -287,8 +293,8 @@ class HostTrials:
             return result
         self._passed_at[request] = timing.started_at
         other = Request.NAMED if request is Request.PLAIN else Request.PLAIN
-        has_both = self._memory.knows_name and self.counts_plain
-        if has_both and (other not in self._passed_at or self._passed_at[other] < timing.forced_at):
+        is_other_awaited = other not in self._passed_at or self._passed_at[other] < timing.forced_at
+        if self.alternates and is_other_awaited:
             self._next = other
             return None
         return result
@@ -310,6 +316,13 @@ def is_misdirected(result: CheckResult) -> bool:
     """Return whether a failure may only mean that the server does not know the requested host."""
     is_broken = is_application_failure(result.reason) or result == CUT_SHORT_RESULT
     return result.healthy is False and not is_broken
+
+
+def _may_have_forgotten_name(result: CheckResult) -> bool:
+    """Return whether a server that has passed the named request may now reject that host."""
+    reason = result.reason
+    has_other_cause = reason.may_be_rate_limit or reason.kind == "certificate-expired"
+    return is_misdirected(result) and not has_other_cause
 
 
 def _is_refused(result: CheckResult) -> bool:

@@ -144,6 +144,20 @@ async def test_certificate_that_expires_soon_is_recorded(
     assert not trust_store.valid_until
 
 
+def test_expiry_of_the_published_name_outlasts_a_request_without_that_name() -> None:
+    trust_store = TrustStore()
+    monitor = Monitor("https", "127.0.0.1", 443, other_host="www.example.org")
+    request = monitor.replace_unchecked(host_header="www.example.org")
+    trust_store.expiries[request] = 100.0
+    trust_store.adopt_named_expiry(request, monitor)
+    trust_store.record_periods(monitor, [])
+    assert trust_store.earliest_expiries() == {monitor: 100.0}
+    trust_store.expiries[monitor] = 200.0
+    assert trust_store.earliest_expiries() == {monitor: 100.0}
+    trust_store.adopt_named_expiry(request, monitor)  # The name's certificate has been renewed.
+    assert trust_store.earliest_expiries() == {monitor: 200.0}
+
+
 async def test_endpoint_without_tls_fails_check(trust_store: TrustStore) -> None:
     async def serve(stream: trio.abc.Stream) -> None:
         await stream.receive_some(10)
