@@ -97,7 +97,7 @@ class SharedPlans:
             holds=(exempt, decisions.guard.episode(diff.key) and diff.key),
             causing_overrides=_causing_overrides(diff),
             declaration=new_path_addrs,
-            explanation=balancer.view and balancer.view.explanation,
+            explanation=balancer.lazy_view and balancer.lazy_view.common.explanation,
         )
 
 

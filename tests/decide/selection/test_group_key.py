@@ -89,7 +89,7 @@ def original() -> Subject:
 
 def copy_of_subject() -> Subject:
     subject = original()
-    unchanged = (subject.balancer.view, subject.balancer.shape, subject.context.votes)
+    unchanged = (subject.balancer.lazy_view, subject.balancer.shape, subject.context.votes)
     return deepcopy(subject, {id(value): value for value in unchanged})
 
 
@@ -111,7 +111,7 @@ CLASSES: dict[str, tuple[Callable[[Subject], object], dict[str, object]]] = {
             "published_without_pass": SOME,
             "_first_check_due_mono": LATER,
             "choice": DesiredAddresses((OTHER,)),
-            **unkeyed(OWN, "zone view overrides removed_while_down shared_state"),
+            **unkeyed(OWN, "zone lazy_view overrides removed_while_down shared_state"),
             **unkeyed(ALONE, "primaries freeze_cause"),
             **unkeyed(PARTS, "lb health recurrence first pending_pages _replacements _failback"),
             **unkeyed(PARTS, "_outage_recovery _fallback_timer"),

@@ -22,6 +22,8 @@ from dnslb.decide.guard.withdrawal_guard import Withdrawal
 from dnslb.decide.health.damping import FlapDamper, period_of
 from dnslb.decide.selection.balancer import Balancer, Memory
 from dnslb.decide.selection.groups import GroupKey, Groups
+from dnslb.decide.selection.lazy_view import LazyView
+from dnslb.decide.status.balancer_views import BalancerPresenter
 from dnslb.model.balancers.discovered_names import Discovered
 from dnslb.model.balancers.loadbalancer import (
     ANY_ADDRESS,
@@ -504,8 +506,11 @@ def snapshots(case: RandomCase | Script) -> list[dict[str, object]]:
 
 @cache
 def snapshots_alone(case: RandomCase | Script) -> list[dict[str, object]]:
+    """Return the snapshots if each name is evaluated alone, and its view is built at once."""
+    lazy_view = BalancerPresenter.view
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Groups, "may_share", lambda *_: False)
+        patch.setattr(BalancerPresenter, "view", lambda *args: LazyView.of(lazy_view(*args).get()))
         return snapshots(case)
 
 
@@ -597,6 +602,22 @@ def test_equal_names_in_several_zones_share_a_plan(is_drained: bool, monkeypatch
     sim.vote_all({A: "down"})
     assert set(planned_names) == {N0}
     assert sim.state.guard.window.withdrawn == {(name, A) for name in NAMES}
+
+
+def test_large_change_builds_no_view_before_the_write(monkeypatch) -> None:
+    sim = websites(*SERVERS)
+    monkeypatch.setattr("dnslb.decide.writes.work_order.SMALL_CHANGE_NAMES_MAX", 2)
+    monkeypatch.setattr("dnslb.decide.status.pacing._FEW_CHANGES_MAX", 2)
+    viewed_records = []
+    get = LazyView.get
+
+    def record_view(lazy_view):
+        viewed_records.append((view := get(lazy_view)).published)
+        return view
+
+    monkeypatch.setattr(LazyView, "get", record_view)
+    sim.vote_all({A: "down"})
+    assert set(viewed_records) == {(B, C)}
 
 
 def test_drained_server_does_not_end_the_sharing(evaluated_names) -> None:
