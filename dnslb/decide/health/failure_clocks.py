@@ -179,7 +179,8 @@ class FailureClocks:
             if now.mono >= old_clock.expires_mono or (old_clock.is_copy and address not in stored):
                 del clocks[address]
                 self.revision += 1
-        stored = self._current_rows(lb.name, stored, now)
+        if stored:
+            stored = self._current_rows(lb.name, stored, now)
         is_confirmed = confirmed_states == cast_states
         confirmed = cast if is_confirmed else address_states(endpoints, confirmed_states)
         for address, state in cast.items():
@@ -196,7 +197,9 @@ class FailureClocks:
         due_mono = self._count_remembered(lb.name, cast, stored, grace_ends, now)
         if not clocks:
             self._forget(lb.name)
-        return min([due_mono, *(clock.expires_mono for clock in clocks.values())])
+        for clock in clocks.values():
+            due_mono = min(due_mono, clock.expires_mono)
+        return due_mono
 
     def _resume(self, clock: FailureClock, now: Now) -> None:
         if clock.counting_mono is None:
@@ -226,7 +229,7 @@ class FailureClocks:
         """Let the remembered failures count whose grace has ended; return when the next ends."""
         clocks = self._by_name[name]
         grace_ends = {}
-        for address in sorted(stored.keys() | clocks.keys()):
+        for address in sorted({*stored, *clocks}):
             if address in clocks and clocks[address].confirmed_mono is not None:
                 if address in old_grace_ends:  # Removing the name again grants no further grace.
                     grace_ends[address] = old_grace_ends[address]
@@ -240,8 +243,9 @@ class FailureClocks:
             if is_copy and address not in cast:
                 clock.expires_mono = now.mono + stored[address].remaining_s(now)
             self.revision += 1
-        if grace_ends:
-            self._grace_ends_by_name[name] = grace_ends
+        if not grace_ends:
+            return math.inf
+        self._grace_ends_by_name[name] = grace_ends
         return min((mono for mono in grace_ends.values() if mono > now.mono), default=math.inf)
 
     def configure(self, lbs_by_name: Mapping[str, LoadBalancer], now: Now) -> Iterator[None]:
@@ -343,7 +347,7 @@ def counted_states(lb: LoadBalancer, indexes: Sequence[int], votes: VoteTally) -
     A healthy server may serve only https or only http, and may return 403 or 404. Until the check
     is detected, its failures count as unknown while detection may still accept it.
     """
-    states = bytes(map(votes.states.__getitem__, indexes))
+    states = bytes([votes.states[index] for index in indexes])
     if DOWN not in states or not lb.auto_checks.is_detecting:
         return states
     checks = list(zip((*lb.endpoints, *lb.removed), indexes, states, strict=True))

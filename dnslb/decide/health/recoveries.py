@@ -1,18 +1,19 @@
 """Tells whether an address has recovered since a failure that another process has stored."""
 
 from collections.abc import Container, Mapping
-from typing import NamedTuple
+from dataclasses import dataclass
 
 from dnslb.model.current_time import Now
 from dnslb.model.state.stored_failures import StoredFailure
 from dnslb.model.votes.health import UP
 
 
-class _UpMajority(NamedTuple):
+@dataclass(slots=True)
+class _UpMajority:
     """The latest majority for an address."""
 
     formed_mono: float
-    is_current: bool
+    is_current: bool = True
 
 
 class Recoveries:
@@ -30,14 +31,17 @@ class Recoveries:
     ) -> None:
         """Record the states of a name's addresses. Others are kept only with a stored failure."""
         majorities = self._by_name.setdefault(name, {})
-        for address, majority in list(majorities.items()):
-            if address not in states and address not in stored_addresses:
-                del majorities[address]
-            elif majority.is_current and states.get(address) != UP:
-                majorities[address] = majority._replace(is_current=False)
         for address, state in states.items():
-            if state == UP and not (address in majorities and majorities[address].is_current):
-                majorities[address] = _UpMajority(now.mono, is_current=True)
+            majority = majorities.get(address)
+            if majority is not None and majority.is_current:
+                majority.is_current = state == UP
+            elif state == UP:
+                majorities[address] = _UpMajority(now.mono)
+        for address in majorities.keys() - states:
+            if address in stored_addresses:
+                majorities[address].is_current = False
+            else:
+                del majorities[address]
 
     def has_recovered(self, name: str, address: str, stored: StoredFailure, now: Now) -> bool:
         """Return whether the address is up, or has come up since ``stored`` began."""

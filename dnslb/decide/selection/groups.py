@@ -134,15 +134,11 @@ class Groups:
         context: EvaluationContext,
     ) -> GroupKey:
         lb, health, clocks = balancer.lb, balancer.health, context.failures
-        indexes = health.indexes
-        if lb.removed:
-            index_of = context.votes.details.monitors.index_of
-            indexes += tuple(index_of[endpoint.monitor] for endpoint in lb.removed)
         return GroupKey(
             shape=balancer.shape,
             memory=self._memory_id(balancer, context),
             votes=(
-                context.votes.key_of(indexes),
+                context.votes.key_of(health.indexes_with_removed(context.votes)),
                 tuple(context.fallback_indexes),
                 health.spared_addresses,
                 health.presumed_working,
