@@ -21,11 +21,11 @@ def find_type_conflict(lb: LoadBalancer, zone: ZoneState) -> TypeConflict | None
     - "blocker" is any conflict that the provider's readiness check has found as well.
     """
     name = lb.name
-    cname_key = RRsetKey(lb.name, CNAME)
     target = zone.records.cnames.get(name)
-    if not lb.policy.is_cname:
-        if target is None:
-            return None
+    if target is None and not lb.policy.is_cname:
+        return None
+    cname_key = RRsetKey(lb.name, CNAME)
+    if target is not None and not lb.policy.is_cname:
         if cname_key in zone.records.rrsets:
             return TypeConflict(cname_key, "cname", target)
         is_blocked = any((name, rtype) in zone.records.blockers for rtype in ADDRESS_RTYPES)
