@@ -1,5 +1,6 @@
-"""Which load balancers differ between two statuses."""
+"""Copies of a view, and which load balancers differ between two statuses."""
 
+from dataclasses import fields, replace
 from itertools import permutations
 
 import pytest
@@ -23,3 +24,13 @@ def test_changed_views_are_detected_by_identity_in_any_order(lb_count: int) -> N
             assert [view.name for view in changed_views(views_by_name, OLD_VIEWS)] == [
                 name for name in names if name in changed_names
             ]
+
+
+def test_copy_has_every_field_but_no_cached_property_of_the_original() -> None:
+    original = replace(make_lb_view("a", ENDPOINT), down_count=1, is_starting=True)
+    assert original.endpoints
+    changes = {"name": "b", "build": tuple, "is_starting": False}
+    copy, expected = original.with_fields(**changes), replace(original, **changes)
+    for field in fields(expected):
+        assert getattr(copy, field.name) is getattr(expected, field.name)
+    assert copy.endpoints == ()
