@@ -24,9 +24,13 @@ def has_web_port(monitor: Monitor) -> bool:
     return monitor.port in HTTP_PORTS.values()
 
 
+def is_front_page(monitor: Monitor) -> bool:
+    return monitor.path in (None, "", "/")
+
+
 def may_be_client_request(monitor: Monitor) -> bool:
     """Return whether a URL may be one of the name's website, and not of a management port."""
-    return has_web_port(monitor) or monitor.path in (None, "", "/")
+    return has_web_port(monitor) or is_front_page(monitor)
 
 
 def is_website_url(monitor: Monitor) -> bool:

@@ -57,6 +57,7 @@ _DEFAULT_PAGE_RE = re.compile(
     # HAProxy, including its monitor-uri
     rb"|\A<html><body><h1>[2-5][0-9][0-9] [^<]*</h1>\n"
 )
+_TITLE_RE = re.compile(rb"<title[^<>]*>([^<]{1,200})</title>", re.IGNORECASE)
 STOCK_PAGE_BYTES_MAX = 1024
 """How much of a body `origin_of` looks at. Stock error pages are shorter."""
 
@@ -76,6 +77,12 @@ def origin_of(status: int, headers: Mapping[str, str], body: bytes) -> Origin | 
     if is_caddy_default or _DEFAULT_PAGE_RE.search(body[:STOCK_PAGE_BYTES_MAX]):
         return "proxy"
     return None
+
+
+def title_of(page: bytes) -> bytes:
+    """Return the title of a page, if that part of it has arrived."""
+    match = _TITLE_RE.search(page)
+    return match[1] if match else b""
 
 
 def is_stale(headers: Mapping[str, str]) -> bool:

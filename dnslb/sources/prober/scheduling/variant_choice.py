@@ -3,6 +3,7 @@
 from collections.abc import Callable
 
 from dnslb.model.balancers.auto_checks.kinds import is_website_check
+from dnslb.model.votes.health import UP
 from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.refusals import RefusalLedger
 from dnslb.sources.prober.result import CheckResult
@@ -36,6 +37,8 @@ class VariantChoice:
         if probe.hosts is None:
             probe.hosts = HostTrials(monitor, HostMemory(monitor, self._stored), self._refusals)
         probe.hosts.monitor = monitor  # Its interval may have changed.
+        if probe.vote.value == UP:
+            probe.hosts.accept_missing_page(now)
         can_wait = probe.vote.has_passed and not is_website_check(monitor)
         probe.hosts.choose(now, lambda: can_wait and self._is_query_awaited(monitor.host, now))
 

@@ -49,9 +49,10 @@ class HostSim(ScheduleSim):
         status = (self.named if is_named else self.plain)[request.host]
         reason = status if isinstance(status, Reason) else Reason("status", status=status)
         failure = CheckResult(False, reason)
-        success = success_with(self.named_page if is_named else DEFAULT_PAGE)
+        success = success_with(self.named_page if is_named else DEFAULT_PAGE, status)
+        is_expected = status == 200 or (status == 404 and request.kind == "website")
         return (
-            success if status == 200 else failure,
+            success if is_expected else failure,
             self.named_duration_s if is_named else 0.01,
         )
 
@@ -192,6 +193,49 @@ def test_restart_does_not_publish_a_server_that_fails_one_request(plain, named):
     sim.votes_after(10)
     restarted = HostSim((plain, 200), (named, 200), sim.memory)
     assert (restarted.votes_after(10), restarted.was_ever_up) == ([DOWN, UP], False)
+
+
+@pytest.mark.parametrize("fields", [URL, FRONT_PAGE], ids=["URL", "discovered port"])
+def test_lost_front_page_fails_only_while_another_server_has_it(fields):
+    sim = HostSim(fields=fields)
+    sim.votes_after(40)
+    sim.named[A] = 404
+    assert sim.votes_after(40) == [DOWN, UP]
+    sim.reports.clear()
+    sim.votes_after(2 * REFUSAL_GAP_S)
+    assert (sim.was_ever_up, "HTTP 404" in sim.reason) == (False, True)
+    sim = HostSim(named=(404, 200), memory=sim.memory, fields=fields)
+    assert (sim.votes_after(40), sim.was_ever_up) == ([DOWN, UP], False)
+    sim.named[B] = 404
+    assert sim.votes_after(90) == [UP, UP]
+    assert not any(votes[1] == DOWN for _, votes, _ in sim.reports)
+
+
+@pytest.mark.parametrize(
+    ("fields", "first", "later"),
+    [
+        (URL, (200, 200), (404, 404)),
+        (FRONT_PAGE, (200, 200), (404, 404)),
+        (FRONT_PAGE, (404, 200), (404, 200)),
+        ({**HEALTH_PATH, "port": 80}, (200, 200), (404, 200)),
+    ],
+    ids=["all URLs", "all discovered ports", "from the start", "health path"],
+)
+def test_404_that_may_be_intended_does_not_fail(fields, first, later):
+    sim = HostSim(named=first, fields=fields)
+    sim.votes_after(40)
+    sim.named = dict(zip((A, B), later, strict=True))
+    assert sim.votes_after(100) == [UP, UP]
+    assert not any(DOWN in votes for _, votes, _ in sim.reports)
+
+
+def test_name_that_all_servers_have_lost_goes_back_to_rare_trials():
+    sim = HostSim()
+    sim.votes_after(10)
+    sim.named[A] = sim.named[B] = 404
+    sim.votes_after(REFUSAL_GAP_S + 30)
+    sim.named_times.clear()
+    assert (sim.votes_after(600), sim.named_times) == ([UP, UP], [])
 
 
 def test_front_page_of_a_discovered_port_counts_once_it_has_passed():

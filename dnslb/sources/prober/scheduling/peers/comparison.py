@@ -24,12 +24,17 @@ from collections.abc import Callable, Collection, Hashable, Iterator
 from dnslb.model.balancers.auto_checks.kinds import url_on_any_server
 from dnslb.model.balancers.monitor_list import MonitorList
 from dnslb.model.checks.check_failure_reason import Reason
-from dnslb.model.checks.monitor import Monitor
+from dnslb.model.checks.monitor import HTTP_PROTOCOLS, Monitor
 from dnslb.model.grouping import group_pairs
 from dnslb.model.votes.health import UP
 from dnslb.sources.prober.result import CheckResult
 from dnslb.sources.prober.scheduling.peers.history import SignHistory
-from dnslb.sources.prober.scheduling.peers.signs import Observation, Sign, observe
+from dnslb.sources.prober.scheduling.peers.signs import (
+    Observation,
+    Sign,
+    observe,
+    observe_front_page,
+)
 from dnslb.sources.prober.scheduling.probe import NEVER, Probe
 from dnslb.sources.prober.scheduling.websites import WebsiteValues, website_key
 
@@ -64,7 +69,7 @@ class PeerComparison:
         for history in self._histories.get(probe, {}).values():
             history.absent_at = None
         verdict = result
-        for observation in observe(probe.monitor, result):
+        for observation in (*observe_front_page(probe.hosts), *observe(probe.monitor, result)):
             sign = observation.sign
             history = self._record(probe, observation, now)
             has_failed = history.shown_since != NEVER and (
@@ -97,7 +102,10 @@ class PeerComparison:
                 history.shown_since = -NEVER
                 self._has_initial_signs = True
         request = probe.sends_query, probe.follows_redirect
-        history.record(observation, request, probe.check.started_at, now)
+        started_at = observation.started_at
+        if started_at is None:
+            started_at = probe.check.started_at
+        history.record(observation, request, started_at, now)
         return history
 
     def _store(self, probe: Probe, history: SignHistory, sign: Sign, *, has_failed: bool) -> None:
@@ -135,6 +143,8 @@ class PeerComparison:
         monitor = probe.monitor
         if monitor.kind == "website":
             return [url_on_any_server(monitor)]
+        if monitor.other_host and monitor.protocol in HTTP_PROTOCOLS:
+            return [(monitor.other_host, monitor.port, monitor.path)]
         names = self._monitors.names_of(probe.index) if monitor.service else ()
         return [(name, monitor.service) for name in names]
 

@@ -8,9 +8,10 @@ without an ``h1``. The rest is ignored, because menus and articles may mention a
 import html
 import re
 
+from dnslb.model.checks.response_origin import title_of
+
 _SEARCHED_BYTES_MAX = 16 * 1024
 _HEADING_CHARS_MAX = 200
-_TITLE_RE = re.compile(rb"<title[^<>]*>([^<]{1,200})</title>", re.IGNORECASE)
 _FIRST_HEADING_RE = re.compile(rb"<h1[^<>]*>(.{1,500}?)</h1>", re.IGNORECASE | re.DOTALL)
 _MENU_OR_CODE_RE = re.compile(rb"<(?:a|nav|script|noscript|style)\b", re.IGNORECASE)
 _TAG_RE = re.compile(r"<[^<>]*>")
@@ -23,12 +24,6 @@ _FAILURE_WORDS = (
     r"ошибка|недоступ|технические работы|维护|維護|错误|メンテナンス|エラー|점검",
 )
 _FAILURE_WORD_RE = re.compile("|".join(_FAILURE_WORDS))
-
-
-def title_of(page: bytes) -> bytes:
-    """Return the title of a page, if that part of it has arrived."""
-    match = _TITLE_RE.search(page)
-    return match[1] if match else b""
 
 
 def is_error_page(page: bytes, usual_title: bytes) -> bool:

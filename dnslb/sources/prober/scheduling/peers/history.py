@@ -1,6 +1,6 @@
 """Decides since when one check's sign of failure counts. No I/O.
 
-A static file or a proxy's 404 may be what a server is meant to return. A sign that
+A static file or a 404 may be what a server is meant to return. A sign that
 `Sign.needs_change` therefore counts only if all of these hold. Each condition protects an ordinary
 installation:
 
@@ -15,8 +15,8 @@ file that has not been read to its end changes nothing; `whole_body` makes a lat
 
 from dataclasses import dataclass
 
-from dnslb.model.checks.response_origin import STATIC_FILE_ALERT_S
-from dnslb.sources.prober.scheduling.peers.error_pages import is_error_page, title_of
+from dnslb.model.checks.response_origin import STATIC_FILE_ALERT_S, title_of
+from dnslb.sources.prober.scheduling.peers.error_pages import is_error_page
 from dnslb.sources.prober.scheduling.peers.signs import Observation
 from dnslb.sources.prober.scheduling.probe import NEVER
 

@@ -20,6 +20,7 @@ from dnslb.sources.prober.checks.services.smtp import BrokenTlsPass
 from dnslb.sources.prober.checks.web.codec import CheckResponse
 from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.result import CheckResult
+from dnslb.sources.prober.scheduling.variants.host_trials import HostTrials
 
 _LEARN_ADVICE = "if that is intended, run dnslbctl learn for this name"
 _TRAEFIK_NOT_FOUND = b"404 page not found"
@@ -38,11 +39,14 @@ class Sign(Enum):
     PROXY_ERROR_PAGE = Reason(
         "other", f"the proxy's own 404 has replaced the application's; {_LEARN_ADVICE}"
     )
+    MISSING_FRONT_PAGE = Reason(
+        "other", "the published name's front page returns HTTP 404, but works on another server"
+    )
 
     @property
     def needs_change(self) -> bool:
         """Whether the sign may be one server's design, and so counts only if it is new there."""
-        return self in (Sign.STATIC_FILE, Sign.PROXY_ERROR_PAGE)
+        return self in (Sign.STATIC_FILE, Sign.PROXY_ERROR_PAGE, Sign.MISSING_FRONT_PAGE)
 
 
 class Observation(NamedTuple):
@@ -52,6 +56,14 @@ class Observation(NamedTuple):
     is_shown: bool
     page: CheckResponse | None = None
     """The response, if the sign depends on its text."""
+    started_at: float | None = None
+    """When the request began, if it may be an earlier one than the latest."""
+
+
+def observe_front_page(hosts: HostTrials | None) -> Iterator[Observation]:
+    """Yield what the latest named request has found. It also applies to a plain one after it."""
+    if hosts is not None and (page := hosts.front_page) is not None:
+        yield Observation(Sign.MISSING_FRONT_PAGE, page.is_missing, started_at=page.started_at)
 
 
 def observe(monitor: Monitor, result: CheckResult) -> Iterator[Observation]:

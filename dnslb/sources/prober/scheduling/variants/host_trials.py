@@ -17,7 +17,11 @@ such a port gets no trial while the plain request works.
 | 5xx                | a failure, if another server has passed | a failure    |
 | times out, is cut  | a new trial, after twice the last delay | a failure    |
 | certificate expired| the same, but at least 11 minutes       | a failure    |
-| anything else      | the same, but at least 11 minutes       | a new trial  |
+| 404 for ``/``      | the same                                | a sign       |
+| anything else      | the same                                | a new trial  |
+
+A *sign* is a pass here, which `peers.comparison` fails while another server has the front page. If
+it does not, the check goes back to trials after 11 minutes.
 
 The first failure of a named request is followed by a plain one. If that fails too, the name is not
 the cause, so it keeps counting and is left out of the reason.
@@ -33,18 +37,20 @@ import math
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from enum import Enum, auto
+from http import HTTPStatus
+from typing import NamedTuple
 
 from dnslb.model.balancers.auto_checks.endpoints import port_check_of
 from dnslb.model.balancers.auto_checks.kinds import is_website_check
 from dnslb.model.balancers.auto_checks.responses import BAD_HOST_CODES, is_application_failure
-from dnslb.model.balancers.default_host import has_web_port, may_be_client_request
+from dnslb.model.balancers.default_host import has_web_port, is_front_page, may_be_client_request
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
 from dnslb.sources.prober.checks.web.codec import CUT_SHORT_RESULT
 from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.checks.web.request_target import server_name
 from dnslb.sources.prober.refusals import REFUSAL_GAP_S, RefusalLedger, is_refusal
-from dnslb.sources.prober.result import CheckResult
+from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from dnslb.sources.prober.scheduling.variants.page_traits import PageTraits, traits_of
 from dnslb.sources.prober.scheduling.websites import WebsiteValues, website_key
 
@@ -57,6 +63,13 @@ class Request(Enum):
     PLAIN = auto()
     NAMED = auto()
     TRIAL = auto()
+
+
+class FrontPage(NamedTuple):
+    """What a named request for ``/`` has found."""
+
+    is_missing: bool
+    started_at: float
 
 
 def named_request(monitor: Monitor) -> Monitor:
@@ -112,6 +125,9 @@ class HostTrials:
     _refusals: RefusalLedger
     sent: Request = Request.PLAIN
     """The request of the latest check."""
+    front_page: FrontPage | None = None
+    """The latest such finding, while the named request counts."""
+    _missing_since: float = math.inf
     _next: Request | None = None
     """The request that the next check must send, because it has failed or is awaited."""
     _passed_at: dict[Request, float] = field(default_factory=dict)
@@ -209,14 +225,22 @@ class HostTrials:
                 return None
             self._memory.knows_name = True
             self._retry_delay_s = RETRY_S_MIN
+        elif self.counts_plain and self._is_front_page_missing(result):
+            self._record_front_page(timing, is_missing=True)
+            self._named_failed_at = math.inf
+            return self._combine(Request.NAMED, PASS_RESULT, timing)
         elif was_connected and _may_have_forgotten_name(result):
             if is_website_check(self.monitor):
-                self._drop_name(result, timing.now)
+                self._drop_name(timing.now, was_refused=_is_refused(result))
                 return None
             if self.counts_plain:
                 self._suspected_refusal = result
                 self._next = Request.PLAIN
                 return None
+        if result.healthy and is_front_page(self.monitor):
+            # Only a website check accepts a 404 without the operator's ``expect``.
+            is_missing = is_website_check(self.monitor) and self._is_front_page_missing(result)
+            self._record_front_page(timing, is_missing=is_missing)
         if isinstance(result, HttpSuccess) and not self._has_named_reached_app:
             self._has_named_reached_app = result.origin_sign == "none"
         evidence = self._combine(Request.NAMED, result, timing)
@@ -229,6 +253,19 @@ class HostTrials:
             return result
         detail = f"{result.reason.detail} for {self.monitor.other_host}"
         return CheckResult(False, result.reason._replace(detail=detail))
+
+    def _is_front_page_missing(self, result: CheckResult) -> bool:
+        is_missing = result.http_status == HTTPStatus.NOT_FOUND and not result.reason.leads_to
+        return is_missing and is_front_page(self.monitor)
+
+    def _record_front_page(self, timing: Timing, *, is_missing: bool) -> None:
+        self.front_page = FrontPage(is_missing, timing.started_at)
+        self._missing_since = min(self._missing_since, timing.now) if is_missing else math.inf
+
+    def accept_missing_page(self, now: float) -> None:
+        """Stop requesting a front page that has long been missing, although the check is up."""
+        if now >= self._missing_since + REFUSAL_GAP_S and self.alternates:
+            self._drop_name(now, was_refused=False)
 
     def _interpret_plain(
         self, result: CheckResult, timing: Timing, *, was_connected: bool
@@ -243,7 +280,7 @@ class HostTrials:
             result = _PORT_ONLY_RESULT if is_website_check(self.monitor) else result
         refusal, self._suspected_refusal = self._suspected_refusal, None
         if refusal is not None and result.healthy:
-            self._drop_name(refusal, timing.now)
+            self._drop_name(timing.now, was_refused=_is_refused(refusal))
         if not self.counts_plain:
             return None
         if is_first and result.healthy is False and self._is_trial_due(timing.now):
@@ -269,11 +306,12 @@ class HostTrials:
         plain, named = self._plain_traits, traits_of(success)
         return plain is not None and named is not None and named.differs_from(plain)
 
-    def _drop_name(self, failure: CheckResult, now: float) -> None:
+    def _drop_name(self, now: float, *, was_refused: bool) -> None:
         """Go back to trials, because the server no longer seems to know the name."""
-        if _is_refused(failure):
+        if was_refused:
             self._refusals.record_refusal(self.monitor.host, now)
         self._memory.knows_name = False
+        self.front_page, self._missing_since = None, math.inf
         self._passed_at.pop(Request.NAMED, None)
         self._retry_at = now + self._retry_delay_s
 

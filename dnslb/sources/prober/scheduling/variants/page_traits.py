@@ -6,9 +6,9 @@ is not among them, because it may contain a time or a token.
 
 from typing import NamedTuple
 
+from dnslb.model.checks.response_origin import title_of
 from dnslb.sources.prober.checks.web.http import HttpSuccess
 from dnslb.sources.prober.result import CheckResult
-from dnslb.sources.prober.scheduling.peers.error_pages import title_of
 
 _SOFTWARE_HEADERS = ("server", "x-powered-by", "content-type")
 _SIZE_RATIO_MIN = 2
