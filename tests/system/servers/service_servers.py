@@ -123,13 +123,16 @@ def _prepare_postfix(
     return ["/usr/lib/postfix/sbin/master", "-c", str(home), "-d"]
 
 
-def _prepare_dovecot(home: Path, port: int, haproxy: str = "no", ssl: str = "no") -> Command:
+def _prepare_dovecot(
+    home: Path, port: int, haproxy: str = "no", ssl: str = "no", starttls: str = "no"
+) -> Command:
     certificate = _write_certificate(home)
+    has_tls = "yes" if "yes" in (ssl, starttls) else "no"
     config = _write_file(
         home / "dovecot.conf",
         f"base_dir = {home}/run\nstate_dir = {home}/state\nlog_path = {home}/log",
         "protocols = imap\nlisten = 127.0.0.1\nhaproxy_trusted_networks = 127.0.0.1",
-        f"ssl = {ssl}\nssl_cert = <{certificate}\nssl_key = <{certificate}",
+        f"ssl = {has_tls}\nssl_cert = <{certificate}\nssl_key = <{certificate}",
         "passdb {\ndriver = static\nargs = password=unused\n}",
         "service imap-login {\ninet_listener imaps {\nport = 0\n}",
         f"inet_listener imap {{\nport = {port}\nhaproxy = {haproxy}\nssl = {ssl}\n}}\n}}",
@@ -202,6 +205,7 @@ COMMAND_BUILDERS: Mapping[str, Callable[[Path, int], Command]] = {
     ),
     "pgbouncer": _prepare_pgbouncer,
     "imap": _prepare_dovecot,
+    "starttls-imap": lambda home, port: _prepare_dovecot(home, port, starttls="yes"),
     "imaps": lambda home, port: _prepare_dovecot(home, port, ssl="yes"),
     "smtps": lambda home, port: _prepare_postfix(
         home,

@@ -34,7 +34,11 @@ RECORDED_EXCHANGES: dict[Service, tuple[bytes, ...]] = {
         *(b"\x05\0\0\0\x03DO 1", b"\x07\0\0\x01\0\0\0\x02\0\0\0"),
         b"\x01\0\0\0\x01",
     ),
-    "pop3": (b"", b"+OK Dovecot (Debian) ready.\r\n", b"QUIT\r\n"),
+    "pop3": (
+        *(b"", b"+OK Dovecot (Debian) ready.\r\n"),
+        *(b"CAPA\r\n", b"+OK\r\nCAPA\r\nTOP\r\nUIDL\r\nUSER\r\n.\r\n"),
+        b"QUIT\r\n",
+    ),
     "postgres": (
         b"\0\0\0&\0\x03\0\0user\0dnslb\0database\0postgres\0\0",
         b"R\0\0\0\x17\0\0\0\nSCRAM-SHA-256\0\0",

@@ -52,6 +52,8 @@ async def test_check_runs_the_plain_exchange_inside_unverified_tls(
 ) -> None:
     plain_service = service_for_scheme(service.removesuffix("s"))
     messages = RECORDED_EXCHANGES[plain_service] if plain_service else ()
+    if service == "pop3s":
+        messages = (*messages[:2], messages[-1])  # Inside TLS, there is no need to look for STLS.
     server_names, protocols, requests = [], [], []
     tls_context.sni_callback = lambda _socket, name, _context: server_names.append(name)
     tls_context.set_alpn_protocols(["http/1.1", "h2", "imap"])
