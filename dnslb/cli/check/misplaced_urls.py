@@ -13,8 +13,6 @@ from dnslb.config.syntax.errors import format_key_path
 from dnslb.discovery.file_sd.targets import read_targets
 from dnslb.errors import InvalidValue, Problem
 from dnslb.model.balancers.default_host import without_default_host
-from dnslb.model.balancers.endpoint_count import EndpointCount
-from dnslb.model.balancers.limits import ENDPOINTS_MAX
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.balancers.merge_discovered_endpoints import (
     Target,
@@ -40,8 +38,6 @@ def with_listed_targets(lbs: tuple[LoadBalancer, ...]) -> tuple[LoadBalancer, ..
         if path.startswith("/"):
             with contextlib.suppress(InvalidValue):  # An unusable file has its own warning.
                 targets[path] = tuple(e.target for e in read_targets(path) if not e.name)
-    if EndpointCount(lbs).total(targets) > ENDPOINTS_MAX:
-        return lbs  # That has its own warning too.
     return with_discovered_endpoints(lbs, targets)
 
 

@@ -1,6 +1,6 @@
 """Warnings of ``dnslb check`` about TCP and service checks that pass."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import replace
 
 import trio
@@ -75,13 +75,13 @@ async def find_check_warnings(results: Mapping[Monitor, CheckResult]) -> list[tu
 
 
 async def find_mixed_redis_roles(
-    loadbalancers: Iterable[LoadBalancer], results: Mapping[Monitor, CheckResult]
+    loadbalancers: Iterable[LoadBalancer], failed_checks: Container[Monitor]
 ) -> list[tuple[str, str]]:
     """Return each name without ``role`` that has a Redis primary and a replica, with a warning."""
     candidates = [
         (lb, endpoints)
         for lb in loadbalancers
-        if len(endpoints := _redis_endpoints_without_role(lb, results)) > 1
+        if len(endpoints := _redis_endpoints_without_role(lb, failed_checks)) > 1
     ]
     roles = await _query_redis_roles({e.monitor for _, endpoints in candidates for e in endpoints})
     warnings = []
@@ -99,13 +99,12 @@ async def find_mixed_redis_roles(
 
 
 def _redis_endpoints_without_role(
-    lb: LoadBalancer, results: Mapping[Monitor, CheckResult]
+    lb: LoadBalancer, failed_checks: Container[Monitor]
 ) -> list[EndpointSpec]:
-    """Return the passing Redis checks of a name, unless another kind of check may test the role."""
+    """Return a name's Redis checks that have not failed, unless another check may test the role."""
     if lb.role is not None or any(e.monitor.service != "redis" for e in lb.endpoints):
         return []
-    passing = (e for e in lb.endpoints if e.monitor in results and results[e.monitor].healthy)
-    return [endpoint for endpoint in passing if endpoint.monitor.cname is None]
+    return [e for e in lb.endpoints if e.monitor not in failed_checks and e.monitor.cname is None]
 
 
 async def _query_redis_roles(monitors: Iterable[Monitor]) -> dict[Monitor, Role]:

@@ -8,6 +8,7 @@ import pytest
 import trio
 
 from dnslb.cli.check.endpoints import check_endpoints_once
+from dnslb.cli.check.shallow_check_warnings import find_mixed_redis_roles
 from dnslb.model.balancers.loadbalancer import EndpointSpec
 from dnslb.model.checks.http_options import SourcedValue
 from dnslb.model.checks.monitor import Monitor
@@ -15,7 +16,7 @@ from dnslb.model.checks.primary_claim import NOT_PROMOTED, PrimaryClaim, Replica
 from dnslb.model.checks.service_protocols import SMTP_GREETING_TIMEOUT_S, Role, service_for_scheme
 from dnslb.net.clock import mono_s
 from dnslb.sources.prober.checks.registry import CheckContext, check_once
-from dnslb.sources.prober.checks.service_base import ServerStates
+from dnslb.sources.prober.checks.service_base import ServerStates, TlsPass
 from dnslb.sources.prober.checks.services import mysql, ssh
 from dnslb.sources.prober.checks.web.trust_store import TrustStore
 from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
@@ -116,6 +117,15 @@ async def test_server_accepts_both_versions_of_the_proxy_header(scheme: str) -> 
             assert len(new_lines) == CHECK_COUNT * LOG_LINES_PER_CHECK.get(scheme, 0), new_lines[:6]
 
 
+async def test_imap_check_reads_the_certificate_behind_starttls() -> None:
+    with (
+        running_server("starttls-imap") as server,
+        closing(ServiceChecker("imap", server)) as checker,
+    ):
+        await checker.wait_for(PASS_RESULT)
+        assert isinstance(await checker.check(), TlsPass)
+
+
 async def test_role_check_follows_a_redis_failover() -> None:
     async def has(role: Role, password: str = "pw") -> bool | None:
         secret = SourcedValue("", password)
@@ -148,7 +158,9 @@ async def test_dnslb_check_suggests_a_role_for_a_primary_and_its_replica() -> No
         )
         lb = replace(make_balancer("db.example.org", *endpoints), role=role)
         summary = await check_endpoints_once([lb])
-        return [warning.sentence for warning in (*summary.failures, *summary.notices)]
+        texts = [warning.sentence for warning in (*summary.failures, *summary.notices)]
+        role_warnings = await find_mixed_redis_roles([lb], summary.failed_checks)
+        return texts + [text for _, text in role_warnings]
 
     with running_server("redis") as primary, running_server("redis") as replica:
         monitors = [
