@@ -43,3 +43,22 @@ def test_website_with_an_expired_certificate_does_not_follow_a_recovery(expired_
     sim.faults = {expired: None}  # Only a check of its own could now tell.
     assert sim.run(20).reported(set(sim.pages) - {expired}) == {UP}
     assert UP not in sim.ever_reported([expired])
+
+
+@pytest.mark.parametrize(("notice", "vote"), [(SELF_SIGNED_NOTICE, DOWN), (EXPIRED_NOTICE, UP)])
+def test_expired_certificate_stays_down_after_a_restart_until_the_other_server_responds(
+    notice: Reason, vote: int
+) -> None:
+    memory = WebsiteMemory({}, {})
+    sim = start(memory)
+    expired = sim.pages_by_due_time()[30]
+    current = sim.other_pages[sim.pages.index(expired)]
+    expired_fault = {expired: (page_with(expired, EXPIRED_NOTICE), 0.01)}
+    sim.faults = expired_fault | {current: (page_with(current, SELF_SIGNED_NOTICE), 1.0)}
+    assert sim.started().run(20).reported([expired]) == {DOWN}
+
+    sim = start(memory)
+    sim.faults = expired_fault | {current: (page_with(current, notice), 5.0)}
+    sim.started()
+    assert vote == UP or UP not in sim.ever_reported([expired])
+    assert sim.run(300).reported([expired]) == {vote}

@@ -7,7 +7,8 @@ nothing of drains (`checks.md` 6.18).
 - The other server's pass must have begun after the sign first appeared. Otherwise a change on all
   servers, such as the expiry of a shared certificate, would fail the one that is checked first.
 - A sign in a check's first result has no known start. Any pass counts against it, including another
-  server's first one that arrives later, so that a restart of dnslb publishes no failed server.
+  server's first one that arrives later. Until then a stored failure continues, so that a restart
+  of dnslb publishes no failed server.
 - A check that has failed by a replaced response does not recover because the other servers fail.
   Otherwise a name that serves only an error page would never page. An expired certificate pages
   by itself.
@@ -42,7 +43,7 @@ from dnslb.sources.prober.scheduling.websites import WebsiteValues, website_key
 class PeerComparison:
     """Compares each passing check with the same check on the other servers of its name.
 
-    ``stored`` keeps across a restart which checks have failed by a sign that `Sign.needs_change`.
+    ``stored`` keeps across a restart which checks have failed by a sign.
     ``is_proxied`` returns whether all clients of a check's website connect to a proxy.
     """
 
@@ -74,7 +75,7 @@ class PeerComparison:
             history = self._record(probe, observation, now)
             has_failed = history.shown_since != NEVER and (
                 self._has_better_peer(probe, sign)
-                or (history.is_stored and self._have_peers_failed(probe, sign))
+                or (history.is_stored and self._outlasts_peers(probe, sign))
             )
             if has_failed:
                 verdict = CheckResult(False, sign.value)
@@ -83,20 +84,21 @@ class PeerComparison:
         return verdict
 
     def outdone_by_first_pass(self, probe: Probe) -> Iterator[tuple[Probe, Reason]]:
-        """Yield the checks that pass with a sign only because ``probe`` had no result until now."""
+        """Fail the checks that pass with a sign only because ``probe`` had no result until now."""
         if not self._has_initial_signs or probe not in self._histories:
             return
         for peer in self._peers_of(probe):
             for sign, history in self._histories.get(peer, {}).items():
                 is_initial = history.shown_since == -NEVER and peer.vote.value == UP
                 if is_initial and self._has_better_peer(peer, sign):
+                    self._store(peer, history, sign, has_failed=True)
                     yield peer, sign.value
 
     def _record(self, probe: Probe, observation: Observation, now: float) -> SignHistory:
         sign = observation.sign
         histories = self._histories.setdefault(probe, {})
         if (history := histories.get(sign)) is None:
-            is_stored = sign.needs_change and bool(self._stored.get(_stored_key(probe, sign)))
+            is_stored = bool(self._stored.get(_stored_key(probe, sign)))
             history = histories[sign] = SignHistory(counted_at=now, is_stored=is_stored)
             if observation.is_shown and (is_stored or not sign.needs_change):
                 history.shown_since = -NEVER
@@ -109,7 +111,7 @@ class PeerComparison:
         return history
 
     def _store(self, probe: Probe, history: SignHistory, sign: Sign, *, has_failed: bool) -> None:
-        if sign.needs_change and history.is_stored != has_failed:
+        if history.is_stored != has_failed:
             history.is_stored = self._stored[_stored_key(probe, sign)] = has_failed
 
     def _has_better_peer(self, probe: Probe, sign: Sign) -> bool:
@@ -124,9 +126,15 @@ class PeerComparison:
                 return True
         return False
 
-    def _have_peers_failed(self, probe: Probe, sign: Sign) -> bool:
-        """Return whether no other server passes, and one may yet return without the sign."""
+    def _outlasts_peers(self, probe: Probe, sign: Sign) -> bool:
+        """Return whether a stored failure continues although no other server does better.
+
+        It does while another server has no result. A replaced response also does while no other
+        server passes, and one may yet return without the sign.
+        """
         peers = list(self._peers_of(probe))
+        if not sign.needs_change:
+            return not all(peer.has_result for peer in peers)
         histories = (self._histories.get(peer, {}).get(sign) for peer in peers)
         return all(peer.vote.reported_value != UP for peer in peers) and any(
             history is None or not history.is_stored for history in histories
