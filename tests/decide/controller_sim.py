@@ -385,11 +385,15 @@ class ControllerSim:
 
     def vote(self, agent: str, votes: Mapping[str, str] | str, **report_fields: object) -> None:
         """Report ``votes``: one for all addresses, or a mapping that updates the agent's last
-        report. Its keys are addresses, or the URLs of single checks.
+        report. Its keys are addresses, or the URLs of single checks. A fallback's check gets a vote
+        only from a mapping.
         """
         votes_by_host = self._votes_by_agent.setdefault(agent, {})
         monitors = self.status.monitors
+        fallback_checks = set().union(*self.settings.fallback_checks.values())
         for monitor in monitors.monitors:
+            if isinstance(votes, str) and monitor in fallback_checks:
+                continue
             if isinstance(votes, str) or monitor.host in votes:
                 vote = votes if isinstance(votes, str) else votes[monitor.host]
                 votes_by_host[monitor.host] = VOTE_BY_NAME[vote]

@@ -1,8 +1,10 @@
 """Keeps the fallback out of DNS while only the agents' network may have failed (`votes.md` 4.19).
 
-The fallback is published at once if the address that failed last has responded, even with an error
-or a refusal. Otherwise its own port checks first get time for a new result. It is then held while
-the agents are *cut off*: those checks get no response, and neither does any address of the name.
+The fallback is published at once if the address that failed last has responded, even with an error.
+Otherwise its own port checks first get time for a new result. It is then held while the agents are
+*cut off*: those checks get no response, and neither does any address of the name. Once one of
+those checks has passed, a refused connection counts as no response, because the agents' own
+firewall may have begun to refuse it.
 
 A check that already got no response while the name was working shows nothing, because a firewall
 may hide the fallback from the agents. A process that starts during the outage cannot know that.
@@ -30,6 +32,8 @@ from dnslb.model.votes.health import DOWN, UP
 _REPORT_TRANSIT_S = 1.0
 RECHECK_S = INTERVAL_S + TIMEOUT_S + _REPORT_TRANSIT_S
 """How long the fallback's checks can take to show a failure."""
+_REFUSAL_RECHECK_S = INTERVAL_S + _REPORT_TRANSIT_S
+"""How long they can take to show a refusal, which needs no timeout."""
 _RECOVERY_S_MIN = 10.0
 _DRAIN_POLL_S = 2.0
 """How often to look at another name's drain, whose end causes no evaluation of this name."""
@@ -44,9 +48,11 @@ class FallbackTimer:
         self._due_mono = math.inf
         # Since when each check of the fallback has been down without a response.
         self._silent_since_mono: dict[Monitor, float] = {}
+        # Whether a check of the fallback has passed in this process.
+        self._has_passed = False
 
     def memory(self) -> tuple[object, ...]:
-        return self._hold, self._due_mono, *self._silent_since_mono.items()
+        return self._hold, self._due_mono, self._has_passed, *self._silent_since_mono.items()
 
     def update(
         self,
@@ -55,6 +61,7 @@ class FallbackTimer:
         context: EvaluationContext,
     ) -> FallbackHold | None:
         """Return why the fallback must not be added to DNS now, or None if it may be."""
+        self._has_passed = self._has_passed or _passes(context)
         self._track_silence(context)
         if any(c.state == "healthy" for c in candidates):
             # Only the A record can get the fallback, and IPv6 shows nothing about IPv4.
@@ -72,15 +79,14 @@ class FallbackTimer:
         context: EvaluationContext,
     ) -> bool:
         """Return whether a failure without a response could add the fallback to DNS."""
-        failed = [c for c in candidates if c.state == "unhealthy" and not c.inferred_failure]
+        failed = _failed(candidates)
         has_ipv4 = any(c.is_ipv4 for c in candidates)
         if not failed or any(c.is_serving and c.is_ipv4 == has_ipv4 for c in candidates):
             return False
         only_fallback = set(health.lb.policy.fallback).difference(health.dampers)
         if not only_fallback.isdisjoint(context.dns_addrs or ()):
             return False
-        (last,) = _entries(health, [max(failed, key=lambda c: c.last_healthy_mono)])
-        return not any(context.votes.was_rejected(health.indexes[p]) for p in last.positions)
+        return not any(self._has_error(context.votes, i) for i in _last_checks(failed, health))
 
     def _advance(
         self,
@@ -95,7 +101,8 @@ class FallbackTimer:
         if self._hold == "unreachable":
             self._hold, self._due_mono = "recovering", now_mono + _recovery_s(health.lb)
         elif self._due_mono == math.inf:
-            self._hold, self._due_mono = "checking", now_mono + RECHECK_S
+            recheck_s = _recheck_s(candidates, health, context)
+            self._hold, self._due_mono = "checking", now_mono + recheck_s
         context.schedule_evaluation(self._due_mono)
         awaits_up_after = self._hold == "recovering" and any(
             health.dampers[c.address].state == "up" for c in candidates if not c.is_excluded
@@ -109,7 +116,7 @@ class FallbackTimer:
         for index in context.fallback_indexes:
             check = votes.details.monitors.monitors[index]
             is_silent = votes.states[index] == DOWN or check in earlier
-            if is_silent and not _gets_response(votes, index):
+            if is_silent and not self._gets_response(votes, index):
                 self._silent_since_mono[check] = earlier.get(check, context.now.mono)
 
     def _is_cut_off(
@@ -122,23 +129,56 @@ class FallbackTimer:
         rtypes = {rtype_of(c.address) for c in candidates}
         checks = {votes.details.monitors.monitors[i]: i for i in context.fallback_indexes}
         checks = {check: i for check, i in checks.items() if rtype_of(check.host) in rtypes}
-        if any(_gets_response(votes, index) for index in checks.values()):
+        if any(self._gets_response(votes, index) for index in checks.values()):
             return False
         worked_mono = max(c.last_healthy_mono for c in candidates) - _withdrawal_s(health)
         silent_since = (self._silent_since_mono.get(check, -math.inf) for check in checks)
         if not any(worked_mono < since_mono for since_mono in silent_since):
             return False
-        return not any(_is_reachable(a, health, votes) for a in _entries(health, candidates))
+        return not any(self._is_reachable(a, health, votes) for a in _entries(health, candidates))
+
+    def _is_reachable(
+        self, entry: MonitoredAddress, health: BalancerHealth, votes: VoteTally
+    ) -> bool:
+        """Judge an address by its port checks, if any, since a page's result may be older."""
+        ports = [p for p in entry.positions if is_port_check(health.lb.endpoints[p].monitor)]
+        return all(self._gets_response(votes, health.indexes[p]) for p in ports or entry.positions)
+
+    def _gets_response(self, votes: VoteTally, index: int) -> bool:
+        return votes.states[index] == UP or self._has_error(votes, index)
+
+    def _has_error(self, votes: VoteTally, index: int) -> bool:
+        """Return whether a check is down because of a response that counts as the server's."""
+        return votes.was_rejected(index) and not (self._has_passed and _is_refused(votes, index))
 
 
-def _is_reachable(entry: MonitoredAddress, health: BalancerHealth, votes: VoteTally) -> bool:
-    """Judge an address by its port checks, if it has any, since a page's result may be older."""
-    ports = [p for p in entry.positions if is_port_check(health.lb.endpoints[p].monitor)]
-    return all(_gets_response(votes, health.indexes[p]) for p in ports or entry.positions)
+def _recheck_s(
+    candidates: Sequence[AddressCandidate], health: BalancerHealth, context: EvaluationContext
+) -> float:
+    """Return how long to wait for the fallback's checks to fail as the last address has."""
+    votes = context.votes
+    if not any(_is_refused(votes, i) for i in _last_checks(_failed(candidates), health)):
+        return RECHECK_S
+    return _REFUSAL_RECHECK_S if _passes(context) else 0.0
 
 
-def _gets_response(votes: VoteTally, index: int) -> bool:
-    return votes.states[index] == UP or votes.was_rejected(index)
+def _passes(context: EvaluationContext) -> bool:
+    return any(context.votes.states[index] == UP for index in context.fallback_indexes)
+
+
+def _is_refused(votes: VoteTally, index: int) -> bool:
+    reason = votes.details.down_reason(index) if votes.states[index] == DOWN else None
+    return reason is not None and reason.kind == "refused" and not reason.redirected_to
+
+
+def _failed(candidates: Sequence[AddressCandidate]) -> list[AddressCandidate]:
+    return [c for c in candidates if c.state == "unhealthy" and not c.inferred_failure]
+
+
+def _last_checks(failed: Sequence[AddressCandidate], health: BalancerHealth) -> list[int]:
+    """Return the indexes of the checks of the address that failed last."""
+    (last,) = _entries(health, [max(failed, key=lambda c: c.last_healthy_mono)])
+    return [health.indexes[position] for position in last.positions]
 
 
 def _entries(

@@ -37,6 +37,7 @@ def failed_over_sim(config: Settings) -> ControllerSim:
     """Return a simulation in which A has failed, and the operator has approved the failover."""
     sim = start_sim(config)
     sim.vote_all({IP_A: "down"})
+    sim.wait(3)  # After a refusal, a fallback's port is checked once more.
     assert sim.command("approve", *sim.held_ids()).ok
     assert (IP_A,) not in published_addresses(sim)
     return sim

@@ -93,7 +93,8 @@ def test_empty_source_does_not_delay_the_all_down_policy() -> None:
         IP_A,
         IP_B,
     )
-    sim.vote_all("down")
+    sim.vote_all({IP_A: "down", IP_B: "down"})
+    sim.wait(3)  # After a refusal, the fallback's port is checked once more.
     assert sim.dns(WWW) == (IP_D,)
 
 

@@ -57,16 +57,26 @@ def test_fallback_stays_out_from_the_loss_of_the_uplink_to_its_return() -> None:
     assert published(sim) == (PAGE,)
 
 
-@pytest.mark.parametrize("page", [{}, {PAGE: REFUSED}])
-def test_fallback_that_responds_replaces_servers_that_do_not(page: dict[str, Reason]) -> None:
+def test_fallback_stays_out_while_a_firewall_refuses_all_connections() -> None:
     sim = start(A, B)
-    sim.fail({A: TIMEOUT, B: TIMEOUT, **page}, 6)
+    sim.fail({A: REFUSED, B: REFUSED}, 2)
+    assert published(sim) == (A, B)
+    sim.fail({A: REFUSED, B: REFUSED, PAGE: REFUSED}, 120)
+    assert (published(sim), critical_kinds(sim)) == ((A, B), {"all-down"})
+    sim.fail({}, 60)
+    assert (published(sim), critical_kinds(sim)) == ((A, B), set())
+
+
+@pytest.mark.parametrize(("reason", "wait_s"), [(TIMEOUT, 6), (REFUSED, 4)])
+def test_fallback_that_responds_replaces_servers_that_do_not(reason: Reason, wait_s: int) -> None:
+    sim = start(A, B)
+    sim.fail({A: reason, B: reason}, wait_s)
     assert published(sim) == (PAGE,)
     sim.fail({A: TIMEOUT, B: TIMEOUT, PAGE: TIMEOUT}, 60)
     assert published(sim) == (PAGE,)
 
 
-@pytest.mark.parametrize("reason", [ERROR, REFUSED])
+@pytest.mark.parametrize("reason", [ERROR, Reason("refused", redirected_to="https://a.example/")])
 def test_hidden_fallback_is_published_at_once_if_the_servers_respond(reason: Reason) -> None:
     sim = start(A, B)
     sim.fail({A: reason, B: reason, PAGE: TIMEOUT}, 1)
@@ -84,10 +94,20 @@ def test_slow_website_check_that_still_passes_does_not_show_a_working_network() 
     assert (published(sim), critical_kinds(sim)) == ((A,), {"all-down"})
 
 
-def test_fallback_that_a_firewall_has_always_hidden_replaces_servers_that_do_not_respond() -> None:
+@pytest.mark.parametrize("reason", [TIMEOUT, REFUSED])
+def test_fallback_that_a_firewall_has_always_hidden_replaces_servers_that_do_not_respond(
+    reason: Reason,
+) -> None:
     sim = start(A, B)
-    sim.fail({PAGE: TIMEOUT}, 60)
-    sim.fail({A: TIMEOUT, B: TIMEOUT, PAGE: TIMEOUT}, 6)
+    sim.fail({PAGE: reason}, 60)
+    sim.fail({A: reason, B: reason, PAGE: reason}, 6)
+    assert published(sim) == (PAGE,)
+
+
+def test_fallback_that_has_refused_since_startup_replaces_servers_that_refuse_at_once() -> None:
+    sim = ReasonSim(settings(make_balancer(NAME, *endpoints_of([A, B]), **POLICY)))
+    sim.start().fail({PAGE: REFUSED}, 5)
+    sim.fail({A: REFUSED, B: REFUSED, PAGE: REFUSED}, 1)
     assert published(sim) == (PAGE,)
 
 

@@ -209,7 +209,12 @@ CLASSES: dict[str, tuple[Callable[[Subject], object], dict[str, object]]] = {
     ),
     "fallback timer": (
         lambda s: s.balancer._fallback_timer,
-        {"_hold": "checking", "_due_mono": LATER, "_silent_since_mono": {ENDPOINT.monitor: 1.0}},
+        {
+            "_hold": "checking",
+            "_due_mono": LATER,
+            "_silent_since_mono": {ENDPOINT.monitor: 1.0},
+            "_has_passed": True,
+        },
     ),
     "pending pages": (
         lambda s: s.balancer.pending_pages,
