@@ -39,7 +39,7 @@ type _EventRow = tuple[int, float, str, dict[str, Any]]
 
 
 class FileSummary(msgspec.Struct):
-    """What history queries need from one journal file."""
+    """The data that history queries need from one journal file."""
 
     last_step_wall: float | None
     """When the controller handled the file's last event, if it has any."""

@@ -24,7 +24,7 @@ _KEY = "endpoints-from"
 
 
 class Listing(NamedTuple):
-    """What the discovery sources list now."""
+    """The targets that the discovery sources list now."""
 
     targets: DiscoveredTargets
     """The targets by source. Empty if nothing may be looked up."""

@@ -23,7 +23,7 @@ from dnslb.model.explanation import Explanation
 
 
 class PlanKey(NamedTuple):
-    """What the plan of an RRset depends on, apart from what is the same for the whole pass."""
+    """The inputs of an RRset's plan, apart from those that are the same for the whole pass."""
 
     group: Hashable
     """The `Balancer.shared_state`, which stands for the configuration and the evaluation."""

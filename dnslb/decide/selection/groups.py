@@ -45,7 +45,7 @@ _monitor_key = attrgetter(
 
 
 class GroupKey(NamedTuple):
-    """What a name's evaluation depends on, apart from what is the same for the whole pass."""
+    """The inputs of a name's evaluation, apart from those that are the same for the whole pass."""
 
     shape: Hashable
     memory: Hashable

@@ -9,7 +9,7 @@ from dnslb.model.views.status import Decision, LoadBalancerView
 
 @dataclass(slots=True, eq=False)
 class LazyView:
-    """What one evaluation has found, and the means to build the name's view from it.
+    """The findings of one evaluation, and the means to build the name's view from it.
 
     In a large change, most names are evaluated again after the write, before their views are read.
     The steps up to the write therefore read only ``config``, ``common`` and ``history``.

@@ -44,7 +44,7 @@ class _Decoder:
 
 
 class _Layout(NamedTuple):
-    """How to decode the fields of a dataclass."""
+    """The decoders for the fields of a dataclass."""
 
     decode_fields: Callable[[Raw], Any]
     """Returns a dict of the stored fields, and leaves the nested dataclasses raw."""

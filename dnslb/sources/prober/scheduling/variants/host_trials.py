@@ -66,7 +66,7 @@ class Request(Enum):
 
 
 class FrontPage(NamedTuple):
-    """What a named request for ``/`` has found."""
+    """The findings of a named request for ``/``."""
 
     is_missing: bool
     started_at: float

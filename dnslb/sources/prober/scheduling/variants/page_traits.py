@@ -15,7 +15,7 @@ _SIZE_RATIO_MIN = 2
 
 
 class PageTraits(NamedTuple):
-    """What a response shows of the website that has sent it."""
+    """The traits of a response that identify the website that has sent it."""
 
     status: int
     software: tuple[str, ...]
