@@ -65,8 +65,15 @@ def test_pages_follow_a_failover_and_show_that_they_are_stale(tmp_path: Path) ->
 
         daemon.endpoints[0].down()
         wait_for_page(f"{ROW}[data-state=down] .bar[data-days$=d]")
-        page.focus(f"{ROW} .bar")
-        assert "connection refused" in page.inner_text("#tip")
+
+        def tip_has_cause() -> bool:
+            """The day's color changes at once, and its outages arrive with a later refresh."""
+            page.clock.fast_forward(5000)
+            page.locator(f"{ROW} .bar").blur()
+            page.focus(f"{ROW} .bar")
+            return "connection refused" in page.inner_text("#tip")
+
+        daemon.wait(tip_has_cause)
         daemon.wait(file_has(public_file, "<title>Outage"))
 
         daemon.stop(signal.SIGKILL)
