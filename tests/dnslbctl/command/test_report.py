@@ -169,7 +169,8 @@ def test_availability_on_a_terminal_lists_endpoints_only_for_one_name(
 ) -> None:
     timelines = {key: [(SINCE_WALL, "up")] for key in ("", f"tcp://{SERVER}:80")}
     archive = SampleArchive()
-    archive.health = lambda since_wall, name: HealthHistory({SHOP: timelines, BLOG: timelines})
+    history = HealthHistory({SHOP: timelines, BLOG: timelines})
+    archive.health = lambda since_wall, name, with_withdrawals: history
     monkeypatch.setattr(ControlHandlers, "_history", HistoryQueries(archive))
     monkeypatch.setattr(
         CommandSession, "terminal", Terminal(width=width, colour=False, unicode=True)

@@ -65,7 +65,7 @@ class EndpointArchive:
     def oldest_time(self):
         return 0
 
-    def health(self, since_wall, name):
+    def health(self, since_wall, name, *, with_withdrawals):
         return self._history
 
 
