@@ -2,7 +2,7 @@
 
 import pytest
 
-from dnslb.sources.prober.scheduling.peers.error_pages import is_error_page
+from dnslb.sources.prober.scheduling.peers.error_pages import failure_words_of
 
 STYLE = "<style>" + ".error { color: red }" * 200 + "</style>"
 
@@ -19,7 +19,7 @@ STYLE = "<style>" + ".error { color: red }" * 200 + "</style>"
     ],
 )
 def test_heading_that_reports_a_failure(page):
-    assert is_error_page(page.encode(), b"Shop")
+    assert failure_words_of(page.encode())
 
 
 @pytest.mark.parametrize(
@@ -34,4 +34,4 @@ def test_heading_that_reports_a_failure(page):
     ],
 )
 def test_failure_word_elsewhere_does_not_count(page):
-    assert not is_error_page(page.encode(), b"Shop")
+    assert not failure_words_of(page.encode())

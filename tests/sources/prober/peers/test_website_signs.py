@@ -133,6 +133,21 @@ def test_converted_website_may_keep_a_word_of_the_applications_title() -> None:
     assert Website(page, page).serve(file, page) == [UP, UP]
 
 
+@pytest.mark.parametrize("heading", ["<h1>Garden maintenance</h1>", "<p>Garden maintenance</p>"])
+def test_converted_website_may_keep_a_word_of_the_applications_heading(heading) -> None:
+    body = f"<title>Miller and Sons</title>{heading}"
+    page = response(200, "Content-Type: text/html", body)
+    website = Website(page, page)
+    website.serve(only_headers_of(page), page)
+    assert website.serve(static_file(body), page) == [UP, UP]
+
+
+def test_word_that_the_application_no_longer_shows_marks_an_error_page() -> None:
+    website = Website(response(200, "Content-Type: text/html", "<h1>Maintenance</h1>"), PAGE)
+    website.serve(response(200, "Content-Type: text/html", "<h1>Shop</h1>"), PAGE)
+    assert website.serve(ERROR_FILE, PAGE) == [DOWN, UP]
+
+
 def test_converted_website_replaces_an_error_page() -> None:
     website = Website(PAGE, PAGE)
     assert website.serve(ERROR_FILE, PAGE) == [DOWN, UP]

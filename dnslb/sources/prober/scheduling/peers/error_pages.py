@@ -26,18 +26,14 @@ _FAILURE_WORDS = (
 _FAILURE_WORD_RE = re.compile("|".join(_FAILURE_WORDS))
 
 
-def is_error_page(page: bytes, usual_title: bytes) -> bool:
-    """Return whether the heading reports a failure, with a word that the usual title lacks."""
-    return bool(_failure_words(_heading_of(page)) - _failure_words(usual_title))
+def failure_words_of(page: bytes) -> set[str]:
+    """Return the words of the heading that suggest a failure. A working page may have some too."""
+    text = html.unescape(_TAG_RE.sub(" ", _heading_of(page).decode(errors="replace")))
+    words = " ".join(text.casefold().split())
+    return set(_FAILURE_WORD_RE.findall(words[:_HEADING_CHARS_MAX]))
 
 
 def _heading_of(page: bytes) -> bytes:
     start = page[:_SEARCHED_BYTES_MAX]
     match = _FIRST_HEADING_RE.search(start)
     return title_of(start) + b" " + (match[1] if match else _MENU_OR_CODE_RE.split(start)[0])
-
-
-def _failure_words(markup: bytes) -> set[str]:
-    text = html.unescape(_TAG_RE.sub(" ", markup.decode(errors="replace")))
-    words = " ".join(text.casefold().split())
-    return set(_FAILURE_WORD_RE.findall(words[:_HEADING_CHARS_MAX]))

@@ -5,8 +5,8 @@ A static file or a 404 may be what a server is meant to return. A sign that
 installation:
 
     the same request has passed twice without it      a standby that is a static mirror
-    a file reads like an error page (`error_pages`)   a website that is converted to files one
-                                                      server at a time; a page cache in files
+    a file's heading has a new word of failure        a website that is converted to files one
+    (`error_pages`)                                   server at a time; a page cache in files
     it has not been accepted during the past day      the end of a maintenance page
 
 A sign that does not count is *accepted*. So is one that no other server has outdone for a day. A
@@ -15,8 +15,9 @@ file that has not been read to its end changes nothing; `whole_body` makes a lat
 
 from dataclasses import dataclass
 
-from dnslb.model.checks.response_origin import STATIC_FILE_ALERT_S, title_of
-from dnslb.sources.prober.scheduling.peers.error_pages import is_error_page
+from dnslb.model.checks.response_origin import STATIC_FILE_ALERT_S
+from dnslb.sources.prober.checks.web.codec import CheckResponse
+from dnslb.sources.prober.scheduling.peers.error_pages import failure_words_of
 from dnslb.sources.prober.scheduling.peers.signs import Observation
 from dnslb.sources.prober.scheduling.probe import NEVER
 
@@ -40,7 +41,8 @@ class SignHistory:
     """Identifies the form of the request to which the next fields apply."""
     _absent_count: int = 0
     _accepted_at: float = -NEVER
-    _usual_title: bytes = b""
+    _usual_words: tuple[str, ...] = ()
+    """The words of failure in the heading of the application's page, as in "Garden maintenance"."""
 
     def record(
         self, observation: Observation, request: object, started_at: float, now: float
@@ -56,16 +58,22 @@ class SignHistory:
             self.absent_at = started_at
             self._absent_count += 1
             if page is not None:
-                self._usual_title = title_of(page.body_prefix) or self._usual_title
+                self._record_usual_words(page)
         elif observation.sign.needs_change and not self._is_new(now):
             self._accept(now)
         elif page is None:
             self._count(now)
         elif page.ending != "unread":
-            if is_error_page(page.body_prefix, self._usual_title):
+            if failure_words_of(page.body_prefix).difference(self._usual_words):
                 self._count(now)
             else:
                 self._accept(now)
+
+    def _record_usual_words(self, page: CheckResponse) -> None:
+        words = failure_words_of(page.body_prefix)
+        if page.ending == "unread":
+            words.update(self._usual_words)  # They may be in the part that has not arrived.
+        self._usual_words = tuple(words)
 
     def _is_new(self, now: float) -> bool:
         if self.shown_since != NEVER:
