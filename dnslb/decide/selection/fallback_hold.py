@@ -4,7 +4,8 @@ The fallback is published at once if the address that failed last has responded,
 Otherwise its own port checks first get time for a new result. It is then held while the agents are
 *cut off*: those checks get no response, and neither does any address of the name. Once one of
 those checks has passed, a refused connection counts as no response, because the agents' own
-firewall may have begun to refuse it.
+firewall may have begun to refuse it. So it does in a process that starts during the outage, and
+finds those checks refused too.
 
 A check that already got no response while the name was working shows nothing, because a firewall
 may hide the fallback from the agents. A process that starts during the outage cannot know that.
@@ -48,11 +49,11 @@ class FallbackTimer:
         self._due_mono = math.inf
         # Since when each check of the fallback has been down without a response.
         self._silent_since_mono: dict[Monitor, float] = {}
-        # Whether a check of the fallback has passed in this process.
-        self._has_passed = False
+        # Whether a refused connection counts as no response.
+        self._doubts_refusals = False
 
     def memory(self) -> tuple[object, ...]:
-        return self._hold, self._due_mono, self._has_passed, *self._silent_since_mono.items()
+        return self._hold, self._due_mono, self._doubts_refusals, *self._silent_since_mono.items()
 
     def update(
         self,
@@ -61,7 +62,8 @@ class FallbackTimer:
         context: EvaluationContext,
     ) -> FallbackHold | None:
         """Return why the fallback must not be added to DNS now, or None if it may be."""
-        self._has_passed = self._has_passed or _passes(context)
+        if _passes(context) or _starts_with_refusals(candidates, context):
+            self._doubts_refusals = True
         self._track_silence(context)
         if any(c.state == "healthy" for c in candidates):
             # Only the A record can get the fallback, and IPv6 shows nothing about IPv4.
@@ -149,7 +151,8 @@ class FallbackTimer:
 
     def _has_error(self, votes: VoteTally, index: int) -> bool:
         """Return whether a check is down because of a response that counts as the server's."""
-        return votes.was_rejected(index) and not (self._has_passed and _is_refused(votes, index))
+        is_doubted = self._doubts_refusals and _is_refused(votes, index)
+        return votes.was_rejected(index) and not is_doubted
 
 
 def _recheck_s(
@@ -164,6 +167,15 @@ def _recheck_s(
 
 def _passes(context: EvaluationContext) -> bool:
     return any(context.votes.states[index] == UP for index in context.fallback_indexes)
+
+
+def _starts_with_refusals(
+    candidates: Sequence[AddressCandidate], context: EvaluationContext
+) -> bool:
+    """Return whether the fallback refuses connections in an outage that began before startup."""
+    if not _failed(candidates) or any(c.last_healthy_mono > -math.inf for c in candidates):
+        return False
+    return any(_is_refused(context.votes, index) for index in context.fallback_indexes)
 
 
 def _is_refused(votes: VoteTally, index: int) -> bool:

@@ -67,6 +67,18 @@ def test_fallback_stays_out_while_a_firewall_refuses_all_connections() -> None:
     assert (published(sim), critical_kinds(sim)) == ((A, B), set())
 
 
+@pytest.mark.parametrize("reason", [TIMEOUT, REFUSED])
+def test_fallback_stays_out_after_a_restart_behind_the_firewall(reason: Reason) -> None:
+    sim = start(A, B)
+    blocked = {A: reason, B: reason, PAGE: reason}
+    sim.fail(blocked, 60)
+    sim = ReasonSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
+    sim.fail(blocked, 120)
+    assert (published(sim), critical_kinds(sim)) == ((A, B), {"all-down"})
+    sim.fail({A: reason, B: reason}, 20)
+    assert published(sim) == (PAGE,)
+
+
 @pytest.mark.parametrize(("reason", "wait_s"), [(TIMEOUT, 6), (REFUSED, 4)])
 def test_fallback_that_responds_replaces_servers_that_do_not(reason: Reason, wait_s: int) -> None:
     sim = start(A, B)

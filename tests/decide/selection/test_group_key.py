@@ -213,7 +213,7 @@ CLASSES: dict[str, tuple[Callable[[Subject], object], dict[str, object]]] = {
             "_hold": "checking",
             "_due_mono": LATER,
             "_silent_since_mono": {ENDPOINT.monitor: 1.0},
-            "_has_passed": True,
+            "_doubts_refusals": True,
         },
     ),
     "pending pages": (
