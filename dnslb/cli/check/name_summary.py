@@ -6,7 +6,7 @@ from typing import NamedTuple
 from dnslb.api.server_names import server_list
 from dnslb.api.text import join_limited
 from dnslb.model.balancers.auto_checks.kinds import website_host
-from dnslb.model.balancers.default_host import may_be_client_request
+from dnslb.model.balancers.default_host import has_web_port, is_front_page
 from dnslb.model.balancers.host_names import SRV
 from dnslb.model.balancers.loadbalancer import EndpointSource, EndpointSpec, LoadBalancer
 from dnslb.model.checks.exec_check import EXEC
@@ -137,8 +137,10 @@ def _describe_options(monitor: Monitor, host: str) -> str:
     if monitor.protocol in HTTP_PROTOCOLS:
         header = "the name" if monitor.host_header == host else monitor.host_header
         note = f"Host: {header}" if header else "no host name"
-        if monitor.other_host and may_be_client_request(monitor):
+        if monitor.other_host and has_web_port(monitor):
             note = "also with the name as Host, on servers that pass with it"
+        elif monitor.other_host and is_front_page(monitor):
+            note = "also with the name as Host, if that gets a different page"
         elif monitor.other_host:
             note += ", unless the port requires the name"
         notes.insert(0, note)

@@ -130,3 +130,18 @@ def test_each_match_has_a_row_with_the_number_of_its_names(tmp_path: Path) -> No
         "sent to receiver 2 (command true)",
         "customer=acme (1 configured name) also sent to receiver 1 (command cat)",
     ]
+
+
+@pytest.mark.parametrize(
+    ("url", "note"),
+    [
+        ("http://web1.example.org/", "also with the name as Host, on servers that pass with it"),
+        ("http://192.0.2.1:8080/", "also with the name as Host, if that gets a different page"),
+        ("http://192.0.2.1:8080/up", "no host name, unless the port requires the name"),
+    ],
+)
+def test_summary_says_when_a_url_gets_the_published_name(
+    tmp_path: Path, url: str, note: str
+) -> None:
+    (line,) = lines_for(tmp_path, f'[lb."www.example.org"]\nendpoints = ["{url}"]')
+    assert f"({note})" in line
