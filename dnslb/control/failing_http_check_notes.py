@@ -19,7 +19,9 @@ def failing_check_notes(status: ControllerStatus, lb_view: LoadBalancerView) -> 
     """Return the Host headers that got a bad response, and whether a rate limit may be at fault."""
     failures = list(_bad_responses(status, lb_view))
     notes = []
-    if hosts := [f'"Host: {host}"' for host in dict.fromkeys(_host_header(m) for m, _ in failures)]:
+    # A report does not say which request has failed if a check also tries the published name.
+    monitors = (m for m, _ in failures if m.other_host in ("", m.host_header))
+    if hosts := [f'"Host: {host}"' for host in dict.fromkeys(map(_host_header, monitors))]:
         suffix = ", ..." if hosts[_HOSTS_SHOWN_MAX:] else ""
         notes.append(f"the failing HTTP checks send {', '.join(hosts[:_HOSTS_SHOWN_MAX])}{suffix}")
     limit_codes = sorted({reason.status for _, reason in failures if reason.may_be_rate_limit})

@@ -6,6 +6,7 @@ import pytest
 
 from dnslb.api.codec import Malformed, from_time
 from dnslb.control.why import HistoryUnavailable, parse_past_time, why_message, why_message_at
+from dnslb.model.balancers.default_host import with_other_host
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.dns.records import RRsetKey
 from dnslb.model.operator_commands import OperatorState, Pause
@@ -105,6 +106,16 @@ def test_bad_response_is_noted_with_the_host_header_and_a_possible_rate_limit() 
     assert rate_limit_note.startswith("HTTP 503 can also come from a rate limit")
     assert notes_for(Reason("status", status=404)) == [host]
     assert notes_for(Reason("refused")) == []
+
+
+def test_no_host_header_is_noted_for_a_check_that_may_have_sent_either_of_two() -> None:
+    view = ep("http://192.0.2.1:8080/", "down")
+    view = view._replace(endpoint=with_other_host(view.endpoint, "www.example.org"))
+    status = make_status(make_lb_view("www.example.org", view))
+    agent = status.agents[0]
+    agent = replace(agent, report=replace(agent.report, reasons={0: Reason("status", status=502)}))
+    status = replace(status, agents=(agent,))
+    assert "notes" not in why_message(status, status.loadbalancers["www.example.org"], NOW)
 
 
 def test_published_is_null_if_zone_was_never_read() -> None:
