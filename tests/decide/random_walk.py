@@ -25,7 +25,13 @@ class RandomWalk(DeferredControllerSim):
         self.trace: list[str] = []
         self.ever_published_ips: set[str] = set()
         self.ips_failed_after_publication: set[str] = set()
+        # For each name and address that a reload has removed, the address that it added instead.
+        self.successor_by_removed: dict[tuple[str, str], str] = {}
+        # Those whose successor has been healthy.
+        self.replaced_addresses: set[tuple[str, str]] = set()
         super().__init__(should_compare, is_fenced)
+        # A name keeps its records while it is not configured.
+        self.last_lb_by_name = dict(self.settings.by_name)
 
     # ---------------------------------------------------------------------------- the oracle
 
@@ -144,6 +150,26 @@ class RandomWalk(DeferredControllerSim):
         if isinstance(event, ReportArrived):
             self.record_failures()
         super().step(event)
+        self.record_replacements()
+
+    def reload(self, lbs: tuple[LoadBalancer, ...]) -> None:
+        for lb in lbs:
+            old_lb = self.last_lb_by_name.get(lb.name, lb)
+            self.last_lb_by_name[lb.name] = lb
+            listed_ips = {*lb.addresses, *lb.policy.fallback}
+            for address in listed_ips:
+                self.successor_by_removed.pop((lb.name, address), None)
+            removed_ips = sorted({*old_lb.addresses, *old_lb.policy.fallback} - listed_ips)
+            added_ips = sorted(set(lb.addresses).difference(old_lb.addresses))
+            for removed_ip, added_ip in zip(removed_ips, added_ips, strict=False):
+                self.successor_by_removed[lb.name, removed_ip] = added_ip
+        super().reload(lbs)
+
+    def record_replacements(self) -> None:
+        for (name, address), successor in self.successor_by_removed.items():
+            lb = self.settings.by_name.get(name)
+            if lb and successor in lb.addresses and self.health_state(lb, successor) == "up":
+                self.replaced_addresses.add((name, address))
 
     def record_failures(self) -> None:
         self.ever_published_ips.update(*(record_ips for _, record_ips in self.records.values()))
@@ -162,13 +188,21 @@ class RandomWalk(DeferredControllerSim):
             }
 
     def on_commit(self) -> None:
-        """Check that stored budgets are shares of what was published when the window opened."""
+        """Check that stored budgets are shares of what was published when the window opened.
+
+        The global limit omits "a removed address whose place a new one has taken" (`guard.md` 4.4,
+        and "Guard" in `docs/reference/configuration.md`). The name's own limit counts it.
+        """
         window = self.state.guard.window
+        withdrawn = window.withdrawn if window else frozenset()
+        # An address that is listed again counts from its next withdrawal.
+        self.replaced_addresses &= withdrawn.union(self.successor_by_removed)
         if window is None:
             return
         published_total = sum(window.base.values())
         if published_total >= 6:
-            assert len(window.withdrawn) <= -(-published_total // 2), "more than half of all"
+            limited = withdrawn - self.replaced_addresses
+            assert len(limited) <= -(-published_total // 2), "more than half of all"
         # Its share is the same in all configurations.
         base_count = window.base.get("api.example.org", 0)
         withdrawn_count = sum(lb == "api.example.org" for lb, _ in window.withdrawn)

@@ -8,6 +8,8 @@ import pytest
 from tests.decide.random_walk import RandomWalk
 
 STEP_COUNT = 150
+REPLACEMENT_SEED = 1005
+"""In 600 steps, it replaces an address while the global limit is used up."""
 
 
 def run_walk(seed: int, step_count: int) -> RandomWalk:
@@ -32,6 +34,21 @@ def run_walk(seed: int, step_count: int) -> RandomWalk:
 def test_invariants_hold_over_random_event_sequences(shard: int) -> None:
     for seed in range(shard * 6, shard * 6 + 6):
         assert run_walk(seed, STEP_COUNT).records, "all that lives is published in the end"
+
+
+@pytest.mark.slow
+def test_replaced_address_may_leave_beyond_the_global_limit() -> None:
+    assert run_walk(REPLACEMENT_SEED, 600).records
+
+
+@pytest.mark.slow
+def test_oracle_detects_other_addresses_that_leave_as_if_replaced(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    target = "dnslb.decide.changes.withdrawals._moved_addresses"
+    monkeypatch.setattr(target, lambda diff, is_declared: diff.removals)
+    with pytest.raises(AssertionError, match="more than half of all"):
+        run_walk(REPLACEMENT_SEED, 600)
 
 
 @pytest.mark.parametrize(
