@@ -4,6 +4,7 @@ import math
 from collections.abc import Collection, Sequence
 
 from dnslb.api.text import is_or_are, join_limited
+from dnslb.decide.guard.total_outages import OutageTracker
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.inputs import AddressCandidate, by_family, skipped_priorities
 from dnslb.model.balancers.loadbalancer import rtype_of
@@ -44,6 +45,26 @@ def find_ipv4_loss(
         return None
     loss = _group_by_cause(balancer, ipv4, last_resorts)
     return loss if loss.drained or not loss.is_planned else None
+
+
+def awaits_first_ipv4(
+    balancer: Balancer,
+    candidates: Sequence[AddressCandidate],
+    loss: Ipv4Loss,
+    outages: OutageTracker,
+) -> bool:
+    """Return whether a name lacks an A record only while an address awaits its first health state.
+
+    It has then lost nothing, because no IPv4 address was in DNS when it failed. Both waits are
+    limited: that for `up-after`, and that for a first website check (`checks.md` 6.8).
+    """
+    if loss.last_resorts or loss.forced_down or loss.awaiting_failback or loss.drained:
+        return False
+    failures = outages.failures_of(balancer.lb.name)
+    if failures is not None and only_ipv4(failures.addresses):
+        return False
+    unknown = (c for c in candidates if c.is_ipv4 and c.state == "unknown")
+    return any(c.up_after_s or balancer.pending_pages.is_on_schedule for c in unknown)
 
 
 def _is_down(balancer: Balancer, address: str) -> bool:

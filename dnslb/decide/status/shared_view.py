@@ -11,7 +11,7 @@ from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.inputs import AddressCandidate
 from dnslb.decide.selection.never_passed import has_withdrawn_most
 from dnslb.decide.status import explanations
-from dnslb.decide.status.address_families import find_ipv4_loss, has_lost_ipv6
+from dnslb.decide.status.address_families import awaits_first_ipv4, find_ipv4_loss, has_lost_ipv6
 from dnslb.decide.status.endpoint_views import AddressStatus, address_statuses
 from dnslb.decide.status.health_change_log import DescribedChange, describe_change
 from dnslb.decide.status.lost_replicas import find_lost_replicas
@@ -120,7 +120,7 @@ def _common_view(
         history=(),
         ttl=0,
         build=tuple,
-        ipv4_loss=_certain_ipv4_loss(balancer, result, addresses_in_use, in_dns),
+        ipv4_loss=_certain_ipv4_loss(balancer, result, addresses_in_use, in_dns, context),
         kept_ipv4=selection.kept_ipv4,
         withheld_addresses=selection.withheld_addresses,
         has_lost_ipv6=any(c.state == "unhealthy" and not c.is_ipv4 for c in candidates)
@@ -160,14 +160,20 @@ def _common_view(
 
 
 def _certain_ipv4_loss(
-    balancer: Balancer, result: EvaluationResult, addresses_in_use: set[str], in_dns: AddressesInDns
+    balancer: Balancer,
+    result: EvaluationResult,
+    addresses_in_use: set[str],
+    in_dns: AddressesInDns,
+    context: EvaluationContext,
 ) -> Ipv4Loss | None:
     if only_ipv4(in_dns.unconfirmed & balancer.unknown):
         return None  # That address may be serving.
     is_dns_known = in_dns.published is not None
-    return find_ipv4_loss(
-        balancer, result.states.candidates, addresses_in_use, is_dns_known=is_dns_known
-    )
+    candidates = result.states.candidates
+    loss = find_ipv4_loss(balancer, candidates, addresses_in_use, is_dns_known=is_dns_known)
+    if loss is not None and awaits_first_ipv4(balancer, candidates, loss, context.outages):
+        return None
+    return loss
 
 
 def _explain_selection(

@@ -13,6 +13,7 @@ from dnslb.model.balancers.auto_checks.endpoints import template_endpoint
 from dnslb.model.balancers.loadbalancer import LoadBalancer, Policy
 from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.checks.monitor import Monitor
+from dnslb.model.state.stored_state import State
 from dnslb.model.votes.health import DOWN, STALE_RESULT, UNKNOWN, UP, Report
 from tests.decide.auto_check_servers import (
     REFUSED_MESSAGE,
@@ -29,13 +30,15 @@ EQUALS = {A: 0, B: 0, C: 0}
 STANDBYS = {A: 0, B: 1, C: 2}
 
 
-def first_start(priorities: Mapping[str, int] = EQUALS, **options: object) -> ControllerSim:
+def first_start(
+    priorities: Mapping[str, int] = EQUALS, *, policy: Policy | None = None, **options: object
+) -> ControllerSim:
     servers = [
         replace(template_endpoint(WWW, address, interval_s=640.0), priority=priority)
         for address, priority in priorities.items()
     ]
     checks = checks_before_detection(servers)
-    lb = LoadBalancer(WWW, checks.checks, Policy(), visits=checks)
+    lb = LoadBalancer(WWW, checks.checks, policy or Policy(), visits=checks)
     return ControllerSim(settings(lb, **options)).start()
 
 
@@ -124,6 +127,50 @@ def test_dual_stack_name_moves_to_its_standby_in_both_families() -> None:
     sim = restarted({A: 0, A6: 0, B: 1, B6: 1})
     report_ports(sim, A)
     assert sim.status.loadbalancers[WWW].published == (B, B6)
+
+
+def report_only_ipv6_up(sim: ControllerSim, *closed: str, seconds: int = 5) -> None:
+    """Report that A6 works and that ports are ``closed``, without a result for other pages."""
+    for _ in range(seconds):
+        monitors = sim.status.monitors
+        votes = bytes(
+            DOWN if m.host in closed else UP if m.host == A6 or m.protocol == "tcp" else UNKNOWN
+            for m in monitors.monitors
+        )
+        for agent in sim.settings.agents:
+            sim.feed(ReportArrived(Report(agent, monitors, votes, sim.now.mono, sim.now.wall)))
+        sim.wait(1, keep_fresh=False)
+
+
+def restarted_before_first_write() -> ControllerSim:
+    """Return a new process, whose predecessor has detected the check but published nothing."""
+    sim = restarted({A: 0, B: 0, A6: 0})
+    state = State(auto_checks=sim.state.auto_checks)
+    return ControllerSim(sim.settings, state=state, now=sim.now).start()
+
+
+def test_new_name_has_not_lost_ipv4_until_its_first_checks_are_overdue() -> None:
+    sim = restarted_before_first_write()
+    report_only_ipv6_up(sim, A, seconds=60)
+    assert sim.status.loadbalancers[WWW].published == (A6,)
+    assert not alerts(sim)
+    report_only_ipv6_up(sim, A, seconds=180)
+    assert "family-down" in alerts(sim)
+
+
+def test_new_name_loses_ipv4_when_no_ipv4_address_is_left_to_check() -> None:
+    sim = restarted_before_first_write()
+    report_only_ipv6_up(sim, A, B, seconds=10)
+    assert "family-down" in alerts(sim)
+
+
+def test_pending_checks_do_not_excuse_an_a_record_that_a_failure_has_deleted() -> None:
+    sim = restarted({A: 0, B: 0, A6: 0}, never_passed=(B,), policy=Policy(when_all_down="none"))
+    report_only_ipv6_up(sim, A, seconds=10)
+    view = sim.status.loadbalancers[WWW]
+    assert view.published == (A6,)
+    assert view.awaits_page_checks
+    assert "family-down" in alerts(sim)
 
 
 def test_open_port_does_not_bring_back_a_failed_page() -> None:
