@@ -4,6 +4,8 @@ It reads no status, alert or stored window. Time counts only while dnslb runs.
 
 - ``hidden``: outside its own maintenance, a name is down for a minute, and no page names it. A
   page for a simultaneous outage suffices, but not for a name that was down during its maintenance.
+  That name "pages within a minute" of the end (`docs/guides/maintenance.md`). A message lists only
+  a few names, so a page that rings after the end may count it among all the names that are down.
 - ``false-alarm``: a page rings although only planned things happened, or it stays open although
   all of its names are in maintenance.
 - ``stuck``: a name keeps a failed machine although another works, even during its maintenance.
@@ -18,13 +20,13 @@ It reads no status, alert or stored window. Time counts only while dnslb runs.
 
 import math
 from collections import Counter
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterable
 
 from tests.generated.machines.clients import Clients
 from tests.generated.machines.fleet import Machine, Service, World
 from tests.generated.machines.oracle import DETECTION_S
 from tests.generated.oracle import Violation
-from tests.generated.windows.pager import Pager
+from tests.generated.windows.pager import Page, Pager
 from tests.generated.windows.plans import Maintenance, ScheduledDrain
 
 # The limits in the manual.
@@ -64,6 +66,8 @@ class WindowOracle:
         self._down_since: dict[Service, float] = {}
         # When each name was last down outside its maintenance.
         self._outage_at: dict[str, float] = {}
+        # The page that has counted each name in its present outage, without listing it.
+        self._counting_pages: dict[Service, Page] = {}
         self._left_dns_at: dict[ScheduledDrain, float] = {}
         # The drains that took a working machine out, as opposed to a failure.
         self._confirmed_drains: set[ScheduledDrain] = set()
@@ -81,6 +85,7 @@ class WindowOracle:
         ringing_pages = self._pager.read()
         for service in self._world.services:
             self._judge_name(service)
+        self._note_counted_names(ringing_pages)
         for machine in self._world.machines:
             self._judge_machine(machine)
         for drain in self.drains:
@@ -159,7 +164,18 @@ class WindowOracle:
         if self._lasts(("drained", name), self._limit_s(DETECTION_S), is_true=is_undone):
             raise Violation("drained", f"{name} is in maintenance, and has a drained machine")
 
+    def _note_counted_names(self, ringing_pages: Iterable[Page]) -> None:
+        """Note the pages whose count omits none of the names that are down outside maintenance."""
+        outages = {service for service in self._down_since if not self._is_in_maintenance(service)}
+        for service in self._counting_pages.keys() - outages:
+            del self._counting_pages[service]
+        for page in ringing_pages:
+            if page.down_count >= len(outages):
+                self._counting_pages |= dict.fromkeys(outages, page)
+
     def _is_paged(self, service: Service) -> bool:
+        if self._counting_pages.get(service) in self._pager.open_pages:
+            return True
         since = self._down_since[service] - SAME_OUTAGE_S - 1  # The oracle looks once a second.
         return self._pager.has_page_with(service.fqdn) or self._pager.has_outage_page(since)
 

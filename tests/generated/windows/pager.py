@@ -8,7 +8,7 @@ from typing import Any
 type Message = Mapping[str, Any]
 
 
-@dataclass
+@dataclass(eq=False)
 class Page:
     title: str
     rang_at: float = 0
@@ -16,6 +16,8 @@ class Page:
     """The words of the messages for which the pager rang."""
     stages: set[bool] = field(default_factory=set)
     """The values of ``worsened`` for which it rang. It drops other messages as duplicates."""
+    down_count: int = 0
+    """How many names were down by the last of those messages, if it had too many to list them."""
 
 
 class Pager:
@@ -37,6 +39,7 @@ class Pager:
                     page.stages.add(message["worsened"])
                     page.rang_at = at
                     page.words |= _words_of(message)
+                    page.down_count = _down_count(message)
                     ringing.append(page)
         self._read_count = len(self._notifications)
         return ringing
@@ -53,6 +56,12 @@ class Pager:
             at >= since and message["state"] == "firing" and _words_of(message).issuperset(words)
             for at, message in self._notifications
         )
+
+
+def _down_count(message: Message) -> int:
+    """Return 5 for a summary with "a, b, c and 2 other names are down", and 0 without a count."""
+    match = re.search(r"so ((?:\S+, )*\S+) and (\d+) other names? are down", message["summary"])
+    return len(match[1].split(", ")) + int(match[2]) if match else 0
 
 
 def _words_of(message: Message) -> set[str]:

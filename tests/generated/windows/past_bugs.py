@@ -47,4 +47,12 @@ REGRESSION_CALENDARS = {
         websites=4,
         is_dual_stack=True,
     ),
+    "a maintenance ends just before a page that counts its name": Calendar(
+        9774034,
+        (Step("fail", wait=12), Step("maintenance", target="s4", wait=90, period=13)),
+        websites=4,
+        ttl=20,
+        lag_s=3,
+        is_dual_stack=True,
+    ),
 }

@@ -43,6 +43,15 @@ MUTATIONS_BY_CALENDAR = {
             MAINTENANCE_OF, endless_maintenance(), "hidden: s1"
         ),
     },
+    Calendar(
+        1,
+        (Step("fail", wait=12), Step("maintenance", target="s5", period=13, wait=90)),
+        websites=5,
+    ): {
+        "a page counts other names, but not one whose window has expired": Mutation(
+            MAINTENANCE_OF, endless_maintenance(), "hidden: s5"
+        ),
+    },
     _calendar(
         Step("fail", target="s1", wait=45),
         _LONG_WINDOW,
