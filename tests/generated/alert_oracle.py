@@ -2,6 +2,7 @@
 
 - ``silent``: with or without an obstacle, a failed address leaves DNS or an alert names it. While
   a disturbance keeps dnslb from noticing the failure, another critical alert fires in bounded time.
+  If too few agents can confirm the failure, that is the warning `possibly-down` instead.
 - ``false-alarm``: a critical alert has a cause at one of the names that it is about.
 """
 
@@ -24,6 +25,7 @@ from tests.generated.oracle import (
     Oracle,
     Violation,
 )
+from tests.generated.unconfirmed_hangs import is_unconfirmed_hang
 
 VERIFY_TIMEOUT_S = 60
 FIRST_CHECKS_S = 5
@@ -80,7 +82,7 @@ class AlertOracle:
         self._unconfirmed_problems: set[OverdueProblem] = set()
         """The failures that dnslb must remember, since no check confirms them."""
         self._noticed_problems: set[OverdueProblem] = set()
-        """The hidden failures that have had a critical alert, which need not fire all the time."""
+        """The hidden failures that have had their alert, which need not fire all the time."""
         self._logged_alert_count = 0
 
     # ---------------------------------------------------------------------- which alerts are due
@@ -150,12 +152,13 @@ class AlertOracle:
             for alert in critical_alerts
             if alert["kind"] in ("failover-blocked", "all-down")
         }
-        self._noticed_problems.update(
-            problem
-            for problem in problems
-            if problem.kind == "hidden"
-            if has_no_votes or not subjects.isdisjoint((problem.copy.key, "more"))
-        )
+        warned_keys = {alert["subject"] for alert in alerts if alert["kind"] == "possibly-down"}
+        for problem in (problem for problem in problems if problem.kind == "hidden"):
+            copy = problem.copy
+            is_paged = has_no_votes or not subjects.isdisjoint((copy.key, "more"))
+            is_unconfirmed = is_unconfirmed_hang(self._truth, copy.balancer, problem.value)
+            if is_paged or (is_unconfirmed and copy.key in warned_keys):
+                self._noticed_problems.add(problem)
 
     @property
     def lasting_problems(self) -> list[OverdueProblem]:
@@ -399,7 +402,7 @@ class AlertOracle:
             alert for alert in critical_alerts if not self.is_alert_justified(alert)
         ]:
             raise Violation("false-alarm", _describe_alerts(false_alerts))
-        self._note_noticed(self._timers_by_problem, critical_alerts)
+        self._note_noticed(self._timers_by_problem, alerts)
         self._note_reported(critical_alerts)
         overdue = [one for one in self.overdue_problems if one not in self._noticed_problems]
         for problem in self._unreported(overdue, alerts):

@@ -63,7 +63,7 @@ class CheckTimes:
         """Return the longest time between two regular checks."""
         if self._is_like_website(balancer, server):
             return balancer.name.interval or self._website_interval_s(server)
-        if self._shares_requests(balancer, server):
+        if self.shares_requests(balancer, server):
             return self._check_counts[server]
         return balancer.name.interval or 1
 
@@ -74,14 +74,15 @@ class CheckTimes:
         if self._is_like_website(balancer, server_id):
             return 4 if server.state in ("refused", "timeout") else interval_s + 12
         has_failed = self._truth.majority_result(balancer.name.check, server_id) is False
-        if has_failed and self._shares_requests(balancer, server_id):
+        if has_failed and self.shares_requests(balancer, server_id):
             return 2 * (1 + ONE_HUNG_CHECK_S) if server.times_out else 1 + ONE_CHECK_S
         return interval_s + (ONE_HUNG_CHECK_S if server.times_out else ONE_CHECK_S)
 
     def _website_interval_s(self, server: int) -> float:
         return max(10, 2 * self._check_counts[server])
 
-    def _shares_requests(self, balancer: Balancer, server: int) -> bool:
+    def shares_requests(self, balancer: Balancer, server: int) -> bool:
+        """Return whether a name's URL check takes turns with other names' checks of a server."""
         if _has_common_url_check(balancer):
             return server in self._unexempt_servers
         return self._url_counts[server] > 1 and _has_own_url_check(balancer)
@@ -90,5 +91,5 @@ class CheckTimes:
         return self._check_counts[server] > FULL_SPEED_CHECKS_MAX
 
     def _is_like_website(self, balancer: Balancer, server: int) -> bool:
-        is_one_of_many = self._shares_requests(balancer, server) and self._has_many(server)
+        is_one_of_many = self.shares_requests(balancer, server) and self._has_many(server)
         return balancer.uses_auto_check or is_one_of_many

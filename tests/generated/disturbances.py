@@ -15,6 +15,7 @@ from tests.generated.expectations import FAILURE_STORE_INTERVAL_S, REPORT_MAX_AG
 from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer
 from tests.generated.obstacles import Obstacle
 from tests.generated.scenario import HTTP_CHECKS, Step
+from tests.generated.unconfirmed_hangs import note_agents_stop
 lazy from tests.generated.runner import ScenarioRunner
 
 DURATION_S = 110
@@ -172,6 +173,7 @@ class Disturbances:
         truth = self._truth
         lost_s = self._random.choice([OUTAGE_S, REPORT_MAX_AGE_S + 5])
         back_at = truth.now() + lost_s
+        note_agents_stop(truth)
         truth.are_agents_restarting = True
         await self._runner.installation.apply_truth()
         while truth.now() < back_at:
@@ -180,6 +182,7 @@ class Disturbances:
                 self._oracle.obstacle_tracker.record_obstacle_for_all(Obstacle.FEW_AGENTS)
             await self._runner.tick()
         truth.are_agents_restarting = False
+        truth.agents_restarted_at = truth.now()
         await self._runner.installation.apply_truth()
         self._expectations.on_agents_reconnect("inconclusive")
 

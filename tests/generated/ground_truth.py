@@ -45,6 +45,8 @@ class ServerHealth:
     """Whether a majority has voted it down, and none has voted it up since."""
     down_until: float = LONG_AGO
     """When a majority may last have voted it down."""
+    unconfirmed_hang_from: float = NEVER
+    """When it went from up to hanging, unless agents have confirmed that and stopped since."""
     error_percent: int = 0
     """The share of its requests that fail while it is up."""
     onset_count: int = 0
@@ -211,6 +213,8 @@ class GroundTruth:
         """Whether every check is inconclusive, for too short a time to change the expectations."""
         self.are_agents_restarting = False
         """Whether a disturbance has stopped all standalone agents, which is a blind spot."""
+        self.agents_restarted_at = LONG_AGO
+        """When such a disturbance last ended."""
         self.write_requested_at: defaultdict[Provider, float] = defaultdict(lambda: LONG_AGO)
         """When each provider last got a write."""
         self.unloaded_values: dict[tuple[Provider, str], set[str]] = {}
@@ -373,6 +377,9 @@ class GroundTruth:
         server, old_results = self.servers[server_id], self._majority_results(server_id)
         has_changed, had_dissent = state != server.state, "timeout" in server.states_seen_by_agents
         old_views = server.states_seen_by_agents or (server.state,) * len(self.scenario.agent_ids)
+        if has_changed:
+            begins_to_hang = state == "timeout" and not server.has_failed
+            server.unconfirmed_hang_from = self.now() if begins_to_hang else NEVER
         server.state = state
         agent_views = tuple(self._agent_view(agent, server_id) for agent in self.scenario.agent_ids)
         server.states_seen_by_agents = () if {*agent_views} == {state} else agent_views

@@ -1164,4 +1164,22 @@ REGRESSION_SCENARIOS = {
         ipv6=(2,),
         names_servers=True,
     ),
+    "a new name pages for IPv4 before another address has its first health state": Scenario(
+        9775080,
+        tuple(Name(f"n{i}", (1, 2, 3), check="bare-path") for i in range(16)),
+        (fail(2, 0), Step("start", wait=25)),
+        ipv6=(1,),
+    ),
+    "a server flaps under a page that only counts some of its names": Scenario(
+        9771061,
+        (Name("down", (3,)), *(Name(f"n{i}", (1, 2)) for i in range(5))),
+        (START_STEP, DENY_STEP, fail(3, 0), fail(2, 90), Step("recover", 2, wait=2), fail(2, 90)),
+        provider="exec",
+    ),
+    "the agents restart too often to confirm a hang": Scenario(
+        9773042,
+        tuple(Name(label, (1, 2), source="ingress", check="http") for label in ("www", "shop")),
+        (Step("start", wait=45), disturb("reports", 2.1), Step("fail", 1, how="timeout", wait=120)),
+        agents=2,
+    ),
 }

@@ -3,17 +3,23 @@
 Clients may get a failed address for a limited time in all, until its server recovers. After that, a
 page must be open. Nothing inside dnslb is an excuse, so this knows no leaders, retries or alerts.
 The same limit applies to an IPv4-only client that gets no address at all. The rule is ``unpaged``.
+
+The time does not run while too few agents can confirm a failure (`unconfirmed_hangs.py`).
 """
 
 from collections import Counter
 
 from tests.generated.ground_truth import GroundTruth, ProviderCopy, ServerEntry
 from tests.generated.oracle import ServedLookup, Violation
+from tests.generated.pages import Message, words_of
 from tests.generated.scenario import record_type
+from tests.generated.unconfirmed_hangs import is_unconfirmed_hang
 
 BUDGET_S = 30 + 20 + 30
 """The manual's limits: for the withdrawal, for all leader changes, and for the page."""
 SAME_CAUSE_S = 60
+RESOLVE_S = 60
+"""After a recovery of this length, a failure is a new outage."""
 
 
 class PromiseOracle:
@@ -25,6 +31,8 @@ class PromiseOracle:
         self._unpaged_s = Counter[tuple[str, str]]()
         # When each address began to fail. Failing in another way does not start a new outage.
         self._failed_at: dict[tuple[str, str], float] = {}
+        # The last page that reported each address while clients got it, and when they last did.
+        self._last_pages: dict[tuple[str, str], tuple[str, float]] = {}
         self._served_keys: set[str] = set()
         # When the IPv4-only client last got an address for each name.
         self._ipv4_served_at: dict[str, float] = {}
@@ -35,7 +43,9 @@ class PromiseOracle:
         elapsed_s = truth.now() - self._judged_at
         self._judged_at = truth.now()
         can_page = is_running and not truth.receiver_fault
-        for copy in truth.copies_by_key.values():
+        exposed = {copy: self._exposed_entries(copy) for copy in truth.copies_by_key.values()}
+        name_counts = Counter(entry.value for entries in exposed.values() for entry in entries)
+        for copy, exposed_entries in exposed.items():
             name = copy.name
             for entry in copy.balancer.listed_entries:
                 is_up = truth.majority_result(name.check, entry.server)
@@ -46,8 +56,12 @@ class PromiseOracle:
                     changed_at = truth.servers[entry.server].changed_at
                     self._failed_at.setdefault((copy.key, entry.value), changed_at)
             budget_s = BUDGET_S + name.down_after + 3 * (name.interval or 1) + self._patience_s
-            for entry in self._exposed_entries(copy):
-                if can_page and not self._is_paged(copy, self._failed_at[copy.key, entry.value]):
+            for entry in exposed_entries:
+                if is_unconfirmed_hang(truth, copy.balancer, entry.value):
+                    continue
+                is_alone = name_counts[entry.value] == 1
+                is_paged = self._follow_pages(copy, entry.value, is_alone=is_alone)
+                if can_page and not is_paged:
                     self._unpaged_s[copy.key, entry.value] += elapsed_s
                 if self._unpaged_s[copy.key, entry.value] > budget_s:
                     text = f"got the failed {entry.value} for {budget_s:.0f} s without a page"
@@ -61,7 +75,7 @@ class PromiseOracle:
             self._ipv4_served_at[copy.key] = self._truth.now()
             del self._unpaged_s[copy.key, "A"]
         elif answer and copy.key in self._ipv4_served_at and self._promises_ipv4(copy):
-            if not self._is_paged(copy, self._ipv4_served_at[copy.key]):
+            if not self._pages_for(copy, self._ipv4_served_at[copy.key]):
                 self._unpaged_s[copy.key, "A"] += elapsed_s
             if self._unpaged_s[copy.key, "A"] > budget_s:
                 text = f"got no address for {budget_s:.0f} s without a page"
@@ -99,13 +113,39 @@ class PromiseOracle:
         is_record_down = len(failed_ipv4) == [*map(record_type, answer)].count("A")
         return failed_ipv4 if is_record_down and not has_ipv4_spare else []
 
-    def _is_paged(self, copy: ProviderCopy, failed_at: float) -> bool:
-        """Accept any open page, except an older one about the outage of other names."""
-        latest = {message["id"]: (at, message) for at, message in self._truth.notifications}
-        return any(
-            not message["title"].startswith("outage ")
+    def _follow_pages(self, copy: ProviderCopy, value: str, *, is_alone: bool) -> bool:
+        """Note which page stands for a failed address in DNS, and return whether any does.
+
+        "An outage that flaps stays one incident", unless a name "recovers and then fails again
+        alone" (`docs/reference/notifications.md`). Its page may have had too many names to list.
+        """
+        now = self._truth.now()
+        key = (copy.key, value)
+        pages = self._pages_for(copy, self._failed_at[key])
+        if key in self._last_pages and not is_alone:
+            page_id, exposed_at = self._last_pages[key]
+            if now - exposed_at < RESOLVE_S:
+                pages += [page for _, page in self._open_pages() if page["id"] == page_id]
+        for page in pages:
+            if value in words_of(page["text"]):
+                self._last_pages[key] = (page["id"], now)
+        return bool(pages)
+
+    def _pages_for(self, copy: ProviderCopy, failed_at: float) -> list[Message]:
+        """Return the open pages, except older ones about the outage of other names."""
+        return [
+            message
+            for sent_at, message in self._open_pages()
+            if not message["title"].startswith("outage ")
             or copy.name.fqdn in message["text"]
             or sent_at > failed_at - SAME_CAUSE_S
+        ]
+
+    def _open_pages(self) -> list[tuple[float, Message]]:
+        """Return the latest message of each open page, and when it was sent."""
+        latest = {message["id"]: (at, message) for at, message in self._truth.notifications}
+        return [
+            (sent_at, message)
             for sent_at, message in latest.values()
             if (message["state"], message["severity"]) == ("firing", "critical")
-        )
+        ]

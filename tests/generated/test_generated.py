@@ -45,6 +45,7 @@ ORACLE_MODULES = (
     "write_times",
     "blind_spots",
     "known_failures",
+    "unconfirmed_hangs",
     "crash_loops",
     "drain_oracle",
     "name_oracle",
@@ -153,6 +154,11 @@ def test_oracle_detects_reverted_fixes_for_servers_that_half_work():
 @pytest.mark.long
 def test_oracle_detects_broken_notifications():
     assert_scenarios_pass(module="tests.generated.page_mutations")
+
+
+@pytest.mark.long
+def test_oracle_detects_a_missing_message_beside_its_exceptions():
+    assert_scenarios_pass(module="tests.generated.promise_mutations")
 
 
 @pytest.mark.long
