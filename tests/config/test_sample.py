@@ -49,6 +49,7 @@ def test_sample_is_short() -> None:
     assert max(map(len, lines)) <= 100
 
 
+@pytest.mark.slow
 def test_sample_loads_without_warnings(loader: ConfigLoader) -> None:
     config = load_on_prepared_host(loader, SAMPLE)
     assert (len(config.loadbalancers), config.warnings) == (7, ())

@@ -47,6 +47,7 @@ def test_deadlines_keep_advancing_without_the_lease() -> None:
     sim.wait(600)
 
 
+@pytest.mark.slow
 def test_deadlines_keep_advancing_while_a_zone_is_unreadable() -> None:
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
@@ -58,6 +59,7 @@ def test_deadlines_keep_advancing_while_a_zone_is_unreadable() -> None:
     sim.wait(600)
 
 
+@pytest.mark.slow
 def test_override_without_expiry_raises_a_reminder_alert_on_time() -> None:
     sim = ControllerSim(
         settings(make_balancer(WWW, IP_A, IP_B), download_interval_s=86400.0)
@@ -77,6 +79,7 @@ def test_override_without_expiry_raises_a_reminder_alert_on_time() -> None:
     assert "endless-drain" in sim.alert_kinds()
 
 
+@pytest.mark.slow
 def test_drain_raises_a_warning_before_it_expires() -> None:
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B))).start()
     sim.vote_all("up")
@@ -117,6 +120,7 @@ def test_fenced_out_instance_stops_writing(operation: str) -> None:
     assert sim.dns(WWW) == (IP_B,)
 
 
+@pytest.mark.slow
 def test_zone_without_managed_names_is_forgotten_with_its_alerts_and_held_changes() -> None:
     """Its error, held changes and reads could otherwise never be resolved."""
     removed_lb, kept_lb = (

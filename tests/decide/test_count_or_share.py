@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from dnslb.decide.events_and_actions import SettingsChanged
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
@@ -20,6 +22,7 @@ def fail_a_server_after_a_reload(old_settings, new_settings):
     return sim
 
 
+@pytest.mark.slow
 def test_min_published_changes_from_one_to_all():
     one, everything = (settings(make_balancer(NAME, A, B, C, min_published=n)) for n in (1, 1.0))
     assert fail_a_server_after_a_reload(everything, one).dns(NAME) == (A, B)

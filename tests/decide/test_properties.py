@@ -44,6 +44,7 @@ def test_more_than_half_of_all_configured_agents_decide(agent_count: int) -> Non
         assert health_state(votes) == expected_state, votes
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(*[st.sampled_from((UNKNOWN, UP, DOWN))] * 4)))
 def test_changed_since_lists_exactly_the_monitors_whose_vote_result_differs(monitors) -> None:
     """Each monitor has two votes from before, and two of now."""

@@ -96,6 +96,7 @@ def test_shown_top_level_setting_takes_effect(loader, typed, key, field, value):
     assert getattr(config, field) == value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "typed", ["[alerts]", "alert-url = 1", f"{LB}smtp-server = 1", "[notify]\nemail = 1"]
 )

@@ -108,6 +108,7 @@ def load_at_startup(loader: ConfigLoader):
     return load_config(["-cfg", str(loader.file), *MINIMAL_ARGV], {}, is_startup=True)
 
 
+@pytest.mark.slow
 def test_match_is_described_and_has_its_own_limit(loader: ConfigLoader):
     table = f'{ACME_NAME}[notify]\ncommand = "true"\nto = [%s]'
     config = loader.load(table % ACME_RECEIVER)

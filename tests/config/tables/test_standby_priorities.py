@@ -77,6 +77,7 @@ def test_each_affected_name_gets_its_warning(loader):
     assert len([warning for warning in warnings if "is not a standby" in warning]) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "rest"), [(11, "1 more warning"), (300, "290 more warnings")])
 def test_names_after_the_tenth_are_only_counted(loader, count, rest):
     lines = "".join(f'"n{n}.example.org" = [{CONTRADICTION}]\n' for n in range(count))

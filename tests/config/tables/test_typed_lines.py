@@ -11,6 +11,7 @@ TABLE = '[lb."www.example.org"]\nendpoints = ["192.0.2.1"]\n'
 LOCAL_MAIL_URL = "mailto://localhost?from=dnslb@example.org&to=ops@example.org"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("template", "typed", "correction"),
     [
@@ -78,6 +79,7 @@ def test_check_in_a_group_is_moved_to_the_name(
     assert advice in problem
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [

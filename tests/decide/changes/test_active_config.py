@@ -169,6 +169,7 @@ def test_held_config_is_applied_once_all_voters_have_it() -> None:
     assert not sim.held_ids()
 
 
+@pytest.mark.slow
 def test_new_leader_with_the_active_config_needs_no_activation() -> None:
     """Rule 3.5 of `leadership.md`."""
     sim = start_next_leader(
@@ -232,6 +233,7 @@ def test_config_activation_is_retried_after_a_store_failure() -> None:
     assert sim.state.active_config.digest == "newer"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_active_config", [True, False])
 def test_failover_continues_while_a_config_cannot_be_activated(has_active_config: bool) -> None:
     """An older member that is down may not support it. The stored one, if any, applies
@@ -295,6 +297,7 @@ def test_name_removed_by_a_reload_leaves_the_active_config() -> None:
     assert [*sim.state.active_config.by_name] == [WWW]
 
 
+@pytest.mark.slow
 def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -> None:
     """None of them reverts what another one activated."""
     api_name, mail_name = "api.example.org", "mail.example.org"
@@ -331,6 +334,7 @@ def test_two_reloads_and_an_approval_during_a_pending_commit_all_take_effect() -
     assert sim.state.active_config.digest == "newest"
 
 
+@pytest.mark.slow
 def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
     """The leader's own change is applied, and changes that were already held stay held."""
     changed_name, unchanged_name = "api.example.org", "mail.example.org"
@@ -363,6 +367,7 @@ def test_reload_activates_changes_only_for_names_that_were_not_held() -> None:
     assert sim.state.active_config.digest == "newer"
 
 
+@pytest.mark.slow
 def test_approval_activates_the_config_of_one_name_only() -> None:
     other_name = "api.example.org"
     old_sim = sim_with_active_config(www_lb(IP_A, IP_B), make_balancer(other_name, IP_A, IP_B))

@@ -1,5 +1,7 @@
 """Which parts of a change two different configurations agree on, and what is stored about each."""
 
+import pytest
+
 from dnslb.decide.changes.config_digests import load_balancer_digests
 from dnslb.decide.guard.withdrawal_guard import WithdrawalGuard
 from dnslb.election import state_codec
@@ -68,6 +70,7 @@ def test_priority_failover_works_if_both_configs_have_the_same_priorities() -> N
     assert not sim.held_ids()
 
 
+@pytest.mark.slow
 def test_fallback_works_if_both_configs_have_it() -> None:
     policy_options = {"when_all_down": "fallback", "fallback": (IP_D,)}
     sim = start_next_leader(

@@ -75,6 +75,7 @@ def test_release_confirms_the_removal() -> None:
     assert sim.state.active_names.keys() == {WWW}
 
 
+@pytest.mark.slow
 def test_missing_names_keep_their_checks_and_endpoints_until_they_are_released() -> None:
     leader = start_leader(SHOP)
     follower = start_follower(leader, SHOP)

@@ -64,6 +64,7 @@ def test_missing_table_is_critical_until_its_removal_is_confirmed(subject):
     assert sim.dns(WEB_NAME) == sim.dns(API) == (IP_A, IP_B)
 
 
+@pytest.mark.slow
 def test_differing_table_fails_over_and_one_approval_covers_its_names():
     sim = start_next_leader(start_first_leader(), tables=make_name_tables(ttl=10))
     assert held_ids_by_name(sim).keys() == {WEB_NAME, API}
@@ -79,6 +80,7 @@ def test_differing_table_fails_over_and_one_approval_covers_its_names():
     assert sim.records[WEB_NAME, "A"] == sim.records[API, "A"] == (10, (IP_B,))
 
 
+@pytest.mark.slow
 def test_declaration_does_not_replace_a_name_that_the_active_configuration_has():
     sim = start_next_leader(
         start_first_leader(make_balancer(WEB_NAME, IP_C), names=()), tables=make_name_tables()

@@ -100,6 +100,7 @@ def test_ttl_is_lowered_only_to_the_minimum_of_the_zone(
     assert (len(sim.applied_plans), sim.records[WWW_KEY][0]) == (write_count, 3600)
 
 
+@pytest.mark.slow
 def test_refused_default_ttl_blocks_neither_a_withdrawal_nor_a_return() -> None:
     records = {WWW_KEY: (3600, (IP_A, IP_B, IP_C))}
     sim = start_healthy(RefusedTtlSim(make_settings(keeps_ttl=True), records=records))
@@ -112,6 +113,7 @@ def test_refused_default_ttl_blocks_neither_a_withdrawal_nor_a_return() -> None:
     assert sim.records[WWW_KEY] == (3600, (IP_A, IP_B, IP_C))
 
 
+@pytest.mark.slow
 def test_raised_ttl_is_not_drift_if_the_write_response_was_lost() -> None:
     sim = MinimumTtlSim(make_settings(drift_policy="hold"))
     sim.lose_responses(is_applied=True)
@@ -119,6 +121,7 @@ def test_raised_ttl_is_not_drift_if_the_write_response_was_lost() -> None:
     assert (len(sim.applied_plans), sim.alert_kinds()) == (1, [])
 
 
+@pytest.mark.slow
 def test_raised_ttl_is_not_drift_if_the_leader_stopped_during_the_write() -> None:
     sim = start_healthy(MinimumTtlSim(make_settings(drift_policy="hold"), holds_writes=True))
     sim._write(sim.queued_plans.pop())
@@ -132,6 +135,7 @@ def test_ttl_that_was_configured_during_a_restart_is_written() -> None:
     assert (len(sim.applied_plans), sim.records[WWW_KEY][0]) == (1, 600)
 
 
+@pytest.mark.slow
 def test_next_change_requests_the_configured_ttl_again() -> None:
     sim = MinimumTtlSim(make_settings())
     start_healthy(sim)
@@ -141,6 +145,7 @@ def test_next_change_requests_the_configured_ttl_again() -> None:
     assert (len(sim.applied_plans), sim.records[WWW_KEY]) == (2, (60, (IP_B, IP_C)))
 
 
+@pytest.mark.slow
 def test_configuring_the_stored_ttl_writes_nothing() -> None:
     sim = start_healthy(MinimumTtlSim(make_settings()))
     sim.feed(SettingsChanged(make_settings(ttl=120)))

@@ -56,6 +56,7 @@ def test_failure_during_a_stall_is_not_held_before_a_full_check_round() -> None:
     assert sim.held_ids() != [held_id], "one more address is held, which is another change"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unreachable_agents", [("a1",), ("a1", "a2", "a3")])
 def test_held_change_stays_visible_while_agents_do_not_report(
     unreachable_agents: tuple[str, ...],
@@ -95,6 +96,7 @@ def test_held_change_stays_visible_when_another_name_in_the_zone_changes() -> No
     assert_still_held(sim, held_id)
 
 
+@pytest.mark.slow
 def test_held_change_stays_visible_while_the_zone_is_unreadable() -> None:
     sim = sim_with_held_change()
     (held_id,) = sim.held_ids()

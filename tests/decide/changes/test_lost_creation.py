@@ -40,6 +40,7 @@ def test_partly_applied_creation_is_completed() -> None:
     assert sim.dns(WWW) == (A, B)
 
 
+@pytest.mark.slow
 def test_creation_that_a_read_confirms_stays_ours_after_an_edit() -> None:
     sim = ControllerSim(settings(make_balancer(WWW, A, B))).start()
     sim.lose_responses(True)

@@ -52,6 +52,7 @@ def assert_fails_over_and_back(sim: ControllerSim) -> None:
         assert sim.dns(WWW) == addresses
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", ["old", "new"])
 def test_same_addresses_become_active_without_an_alert(old_sim: ControllerSim, path: str) -> None:
     sim = start_next_leader(old_sim, lb_with(OLD_PRIORITIES, path), digest=path)
@@ -89,6 +90,7 @@ def test_other_addresses_or_priorities_are_held(old_sim: ControllerSim, prioriti
     assert "held-configuration" in sim.alert_kinds()
 
 
+@pytest.mark.slow
 def test_address_with_several_priorities_fails_over() -> None:
     def lb(path: str):
         extra_check = endpoint_at(IP_A, 1, f"{path}-standby")
@@ -99,6 +101,7 @@ def test_address_with_several_priorities_fails_over() -> None:
     assert_fails_over_and_back(sim)
 
 
+@pytest.mark.slow
 def test_name_with_an_added_standby_fails_over_and_back(old_sim: ControllerSim) -> None:
     sim = start_next_leader(old_sim, lb_with({**OLD_PRIORITIES, IP_D: 2}, "new"))
     assert sim.state.active_config.migrated_names == {WWW}

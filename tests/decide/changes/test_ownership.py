@@ -149,6 +149,7 @@ def test_sync_immediately_reverts_the_edit_of_a_competing_writer(sync_scope: str
     assert sim.dns(WWW) == (IP_A, IP_B)
 
 
+@pytest.mark.slow
 def test_report_policy_alerts_on_drift_without_reverting_it() -> None:
     sim = drifted_sim("report")
     sim.wait(3600)
@@ -212,6 +213,7 @@ def test_change_reason_mentions_that_it_replaces_an_unmanaged_record() -> None:
     assert f"withdraws {FOREIGN_IP}: replacing an unmanaged record" in reason
 
 
+@pytest.mark.slow
 def test_a_write_whose_outcome_is_unknown_is_never_taken_for_drift() -> None:
     """This holds whether or not it was applied, and whatever is desired next."""
     for is_applied in (True, False):
@@ -326,6 +328,7 @@ def test_new_leader_does_not_treat_in_flight_writes_of_the_old_leader_as_drift(
     assert "drift" not in " ".join(successor.alert_kinds())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("b_vote", ["up", "down"])
 def test_confirming_one_write_keeps_the_stored_intent_of_a_later_write(b_vote: str) -> None:
     """The first write is confirmed and stored while the second has passed the gate.
@@ -390,6 +393,7 @@ def test_held_drift_alert_names_the_ttl_if_only_the_ttl_differs() -> None:
     assert alert.sentence.endswith("approval would change only its TTL, from 300 to 60 s")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("existing_ttl", "ttl"), [(10, 10), (60, 60), (61, 60), (86400, 60)])
 def test_without_a_configured_ttl_a_record_gets_at_most_60_s(existing_ttl: int, ttl: int) -> None:
     sim = ControllerSim(settings(make_balancer(WWW, IP_A, IP_B, keeps_ttl=True)))
@@ -419,6 +423,7 @@ def test_long_ttl_that_is_already_owned_is_lowered_without_approval(drift: str) 
     assert (sim.records[RRsetKey(WWW, "A")], sim.alert_kinds()) == ((60, (IP_A, IP_B)), [])
 
 
+@pytest.mark.slow
 def test_records_shadowed_by_another_zone_stay_owned() -> None:
     """This also holds if nothing is desired there meanwhile, so that no difference is visible."""
     lb = make_balancer(WWW, IP_A, IP_B, when_all_down="none")

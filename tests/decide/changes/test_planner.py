@@ -10,6 +10,7 @@ WWW = "www.example.org"
 IP_A, IP_B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 
 
+@pytest.mark.slow
 def test_held_withdrawal_of_a_healthy_standby_keeps_one_change_id() -> None:
     """A primary comes up for the first time, and the guard holds the standby's withdrawal."""
     standbys = [make_endpoint(f"tcp://{a}:80", priority=1) for a in (IP_B, IP_C)]

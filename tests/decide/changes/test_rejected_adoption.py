@@ -42,6 +42,7 @@ def upgraded_sim(
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("ttl", "published_addresses"), [(3600, (IP_A, IP_B)), (3600, (IP_A,)), (TTL, (IP_A,))]
 )
@@ -56,6 +57,7 @@ def test_rejected_change_stays_rejected_until_it_is_approved(
     assert sim.records[WWW_KEY] == (TTL, (IP_A, IP_B))
 
 
+@pytest.mark.slow
 def test_failure_and_recovery_do_not_apply_a_rejected_ttl(has_name: bool) -> None:
     sim = upgraded_sim(has_name, 3600, IP_A, IP_B)
     sim.vote_all({IP_B: "down"})

@@ -1,5 +1,7 @@
 """A removed load balancer's records stay until the operator decides about them."""
 
+import pytest
+
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from tests.decide.changes.released_name_setup import (
@@ -88,6 +90,7 @@ def test_pending_deletion_is_cancelled_if_the_name_is_configured_again() -> None
     assert sim.dns(OLD_NAME) == ("192.0.2.2",)
 
 
+@pytest.mark.slow
 def test_name_with_a_config_error_is_not_released() -> None:
     """Its records stay as they are, whatever is known of them (`guard.md` 3.4)."""
     invalid_lb = LoadBalancer(OLD_NAME, (), fault="its configuration has a mistake: x")

@@ -135,6 +135,7 @@ def test_record_that_appears_during_a_creation_holds_the_whole_name():
     assert records(sim) == (IP_A, IPV6)
 
 
+@pytest.mark.slow
 def test_failed_write_does_not_hold_the_restoration_of_an_emptied_record():
     table = make_name_table(policy=Policy(returns_at_once=True, when_all_down="none"))
     sim = ControllerSim(settings(name_tables=(table,)))

@@ -63,6 +63,7 @@ def test_externally_removed_record_is_restored_without_approval() -> None:
     assert sim.dns(SHOP) == (IPV4,)
 
 
+@pytest.mark.slow
 def test_name_that_was_emptied_while_all_was_down_recovers_without_approval() -> None:
     sim = start_sim(make_balancer(SHOP, IPV4, when_all_down="none", max_withdraw=1.0))
     sim.command("approve", *sim.held_ids())

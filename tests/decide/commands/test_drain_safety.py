@@ -23,6 +23,7 @@ def sim_with_votes(votes: str, min_published: int = 1) -> ControllerSim:
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("subject", [IP_1, "site:ams"])
 @pytest.mark.parametrize(
     ("votes", "min_published"),
@@ -47,6 +48,7 @@ def test_drain_that_relies_on_unknown_health_needs_confirmation(
     assert IP_1 not in sim.dns(WWW)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("votes", "min_published"),
     [("up up unknown", 1), ("unknown up unknown", 1), ("down up up", 3), ("down down down", 1)],
@@ -103,6 +105,7 @@ def test_failed_address_that_is_still_published_does_not_count_as_remaining(
     assert sim.dns(WWW) == (IP_2, IP_3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("subject", [IP_1, "site:ams"])
 @pytest.mark.parametrize(
     ("votes", "min_published"), [("up down down", 1), ("up unknown down", 1), ("up down up", 2)]
@@ -124,6 +127,7 @@ def sim_with_drained_site() -> ControllerSim:
     return sim
 
 
+@pytest.mark.slow
 def test_drained_site_returns_only_when_the_published_last_resort_fails() -> None:
     sim = sim_with_drained_site()
     assert sim.command("drain", "site:fra").ok
@@ -168,6 +172,7 @@ def test_failed_address_can_be_drained_while_it_waits_out_down_after() -> None:
     assert sim.command("drain", IP_1).ok
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("subject", "third_vote", "min_published"),
     [(IP_1, "down", 1), (IP_1, "up", 2), ("site:ams", "up", 2)],
@@ -243,6 +248,7 @@ def broken_after_first_deploy(lb: LoadBalancer, *first_server: str) -> Controlle
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("last_server", [(IP_2, IPV6_2), (IPV6_2, IP_2)])
 def test_name_that_fails_everywhere_moves_within_its_priority_and_family(
     last_server: tuple[str, str],
@@ -255,6 +261,7 @@ def test_name_that_fails_everywhere_moves_within_its_priority_and_family(
     assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((IP_1,), (IPV6_1,))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("obstacle", ["", "enough", "role", "force-down", "drain"])
 def test_last_address_of_a_failed_name_is_drained_only_if_another_may_replace_it(
     obstacle: str,
@@ -282,6 +289,7 @@ def test_failed_name_keeps_its_a_record_if_only_ipv6_could_replace_the_drained_s
     assert (sim.dns(WWW), sim.dns(WWW, "AAAA")) == ((IP_2,), (IPV6_2,))
 
 
+@pytest.mark.slow
 def test_failed_name_does_not_move_to_an_address_that_awaits_manual_failback() -> None:
     sim = settle(start(make_balancer(WWW, IP_1, IP_2, failback="manual")), IP_1)
     sim.wait(1000)

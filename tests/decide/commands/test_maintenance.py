@@ -73,6 +73,7 @@ def test_label_selects_the_names_that_have_it_now(sim: ControllerSim) -> None:
     assert sim.state.windows == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("subjects", "error"),
     [

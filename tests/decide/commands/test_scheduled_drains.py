@@ -56,6 +56,7 @@ def page(sim: ControllerSim) -> StatusAlert:
     return alert
 
 
+@pytest.mark.slow
 def test_drain_starts_and_ends_on_time_without_an_alert() -> None:
     sim = start(A, B)
     start_text = format_time(sim.now.wall + LEAD_S)
@@ -100,6 +101,7 @@ def test_drain_that_would_be_refused_now_is_not_scheduled(
     assert sim.state.windows == {}
 
 
+@pytest.mark.slow
 def test_unsafe_drain_changes_nothing_pages_and_starts_once_it_is_safe() -> None:
     sim = start(A, B)
     schedule(sim)
@@ -119,6 +121,7 @@ def test_unsafe_drain_changes_nothing_pages_and_starts_once_it_is_safe() -> None
     assert drain_alerts(sim) == []
 
 
+@pytest.mark.slow
 def test_page_outlasts_a_restart_and_the_window() -> None:
     sim = start(A, B)
     schedule(sim)
@@ -136,6 +139,7 @@ def test_page_outlasts_a_restart_and_the_window() -> None:
     assert sim.dns(WWW) == (A, B)
 
 
+@pytest.mark.slow
 def test_yes_covers_only_the_names_that_needed_it() -> None:
     lbs = (make_balancer(WWW, A, B, C, min_published=2), make_balancer(SHOP, A))
     sim = settle(ControllerSim(settings(*lbs)))
@@ -159,6 +163,7 @@ def test_name_that_was_added_since_needs_its_own_confirmation() -> None:
     assert sim.dns(WWW) == (A, B)
 
 
+@pytest.mark.slow
 def test_drain_of_a_removed_server_pages() -> None:
     sim = start(A, B, C)
     schedule(sim, lead_s=7200)
@@ -168,6 +173,7 @@ def test_drain_of_a_removed_server_pages() -> None:
     assert f"no endpoint matches {A}" in page(sim).sentence
 
 
+@pytest.mark.slow
 def test_pause_refuses_the_drain_until_it_ends() -> None:
     sim = start(A, B)
     schedule(sim)
@@ -179,6 +185,7 @@ def test_pause_refuses_the_drain_until_it_ends() -> None:
     assert sim.dns(WWW) == (B,)
 
 
+@pytest.mark.slow
 def test_two_drains_for_the_same_time_cannot_take_both_servers() -> None:
     sim = start(A, B)
     schedule(sim, A)
@@ -201,6 +208,7 @@ def test_drain_names_only_overlapping_drains_of_other_servers() -> None:
     assert f"a drain of {A}" not in sentence
 
 
+@pytest.mark.slow
 def test_start_after_downtime_waits_for_the_clock_is_notified_and_ends_on_time() -> None:
     sim = start(A, B)
     end_wall = sim.now.wall + LEAD_S + DURATION_S
@@ -217,6 +225,7 @@ def test_start_after_downtime_waits_for_the_clock_is_notified_and_ends_on_time()
     assert sim.dns(WWW) == (A, B)
 
 
+@pytest.mark.slow
 def test_window_that_passed_during_downtime_pages_for_an_hour() -> None:
     sim = start(A, B)
     schedule(sim)
@@ -230,6 +239,7 @@ def test_window_that_passed_during_downtime_pages_for_an_hour() -> None:
     assert (drain_alerts(sim), sim.state.windows, sim.dns(WWW)) == ([], {}, (A, B))
 
 
+@pytest.mark.slow
 def test_member_without_a_leader_shows_the_alert_and_the_next_leader_keeps_it() -> None:
     sim = start(A, B)
     schedule(sim)
@@ -243,6 +253,7 @@ def test_member_without_a_leader_shows_the_alert_and_the_next_leader_keeps_it() 
     assert sim.dns(WWW) == (A, B)
 
 
+@pytest.mark.slow
 def test_brief_wrong_clock_neither_starts_nor_erases_a_drain() -> None:
     sim = start(A, B)
     sim.wait(CLOCK_TRUST_DELAY_S)
@@ -266,6 +277,7 @@ def test_failed_commit_keeps_the_row_and_is_retried() -> None:
     assert (sim.state.windows, sim.dns(WWW)) == ({}, (B,))
 
 
+@pytest.mark.slow
 def test_start_does_not_shorten_a_drain_with_the_same_reason() -> None:
     sim = start(A, B)
     schedule(sim)
@@ -300,6 +312,7 @@ def test_only_a_clear_with_the_time_cancels_a_future_drain() -> None:
     assert "omit --at" in sim.command("clear", A, starts_wall=start_wall).sentence
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["clear", "drain"])
 def test_operator_takes_over_a_refused_drain_but_another_job_does_not(kind: str) -> None:
     sim = start(A, B, C, min_published=2)
@@ -313,6 +326,7 @@ def test_operator_takes_over_a_refused_drain_but_another_job_does_not(kind: str)
     assert (sim.state.windows, drain_alerts(sim)) == ({}, [])
 
 
+@pytest.mark.slow
 def test_delayed_clear_is_superseded_by_the_start_but_not_by_the_scheduling() -> None:
     sim = start(A, B)
 

@@ -75,6 +75,7 @@ def test_watchdog_timer_evaluates_no_name(evaluated: list[str], table: str, key:
     assert evaluated == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "guard",
     [
@@ -187,6 +188,7 @@ class ComparedFollowers:
         self.leader.committed_states.clear()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 8))]
 )

@@ -14,6 +14,8 @@ from tests.doubles.name_tables import (
     stored_declarations,
 )
 
+pytestmark = pytest.mark.slow
+
 NAMES = [f"app{i}.{DOMAIN}" for i in range(5)]
 IP_A, IP_B, IP_C, IP_D = ADDRESSES = tuple(f"192.0.2.{i}" for i in (1, 2, 3, 4))
 OTHER_NAME, OTHER_IP_1, OTHER_IP_2 = "www.example.org", "198.51.100.1", "198.51.100.2"

@@ -62,6 +62,7 @@ def assert_shop_fails_over(sim):
     assert (sim.dns(SHOP), sim.held_ids()) == ((STANDBY_IP,), [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 @pytest.mark.parametrize("standby", [(STANDBY_IP,), ()], ids=["one cluster", "all clusters"])
 def test_failures_stop_counting_when_the_team_leaves(standby, should_restart):
@@ -71,6 +72,7 @@ def test_failures_stop_counting_when_the_team_leaves(standby, should_restart):
     assert_shop_fails_over(restart(sim) if should_restart else sim)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 def test_replaced_addresses_spend_no_shared_budget(should_restart):
     sim = two_teams()
@@ -81,6 +83,7 @@ def test_replaced_addresses_spend_no_shared_budget(should_restart):
     assert_shop_fails_over(restart(sim) if should_restart else sim)
 
 
+@pytest.mark.slow
 def test_standbys_that_leave_for_a_new_primary_spend_no_shared_budget():
     sim = two_teams(big_addresses=())
     declare(sim, BIG_NAMES, BIG_IP)
@@ -90,6 +93,7 @@ def test_standbys_that_leave_for_a_new_primary_spend_no_shared_budget():
     assert_shop_fails_over(sim)
 
 
+@pytest.mark.slow
 def test_failures_of_declared_addresses_still_count():
     sim = start_sim([])
     declare(sim, BIG_NAMES, *NODES, standby=())
@@ -99,6 +103,7 @@ def test_failures_of_declared_addresses_still_count():
     assert sum(len(sim.dns(name)) for name in BIG_NAMES) == 20
 
 
+@pytest.mark.slow
 def test_servers_that_fail_in_turn_within_one_window_are_not_held():
     sim = start_sim([])
     declare(sim, BIG_NAMES, *NODES[:2], standby=())
@@ -166,12 +171,14 @@ def fail_and_remove_configured_addresses(failed_site):
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 def test_failed_address_that_a_reload_removes_is_no_second_site(should_restart):
     sim = fail_and_remove_configured_addresses("fra")
     assert_shop_fails_over(restart(sim) if should_restart else sim)
 
 
+@pytest.mark.slow
 def test_failed_address_keeps_its_site_after_a_reload_removes_it():
     sim = fail_and_remove_configured_addresses("ber")
     assert sim.command("force-up", STANDBY_IP).ok

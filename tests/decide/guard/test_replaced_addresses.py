@@ -23,6 +23,7 @@ def move(addresses: Sequence[str], *, by_restart: bool = False, **policy: object
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by_restart", [False, True])
 def test_names_move_to_healthy_servers_that_pass_one_after_the_other(by_restart: bool) -> None:
     sim = move(NEW, by_restart=by_restart)
@@ -32,6 +33,7 @@ def test_names_move_to_healthy_servers_that_pass_one_after_the_other(by_restart:
     assert (published(sim), sim.held_ids(), critical_kinds(sim)) == (NEW, [], set())
 
 
+@pytest.mark.slow
 def test_move_leaves_the_whole_limit_for_failures() -> None:
     sim = move(NEW)
     sim.vote_all("up")
@@ -41,6 +43,7 @@ def test_move_leaves_the_whole_limit_for_failures() -> None:
     assert sum(len(sim.dns(name)) for name in sim.settings.by_name) <= 24
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("addresses", "failed"),
     [(OLD[:1], ()), (NEW[:1], ()), (NEW, NEW[1:]), ([OLD[0], "2001:db8::1", "2001:db8::2"], ())],

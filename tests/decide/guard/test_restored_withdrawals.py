@@ -28,6 +28,7 @@ def fail_half(sim: ControllerSim) -> None:
     sim.wait(5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("event", ["none", "lease loss", "restart", "drain"])
 def test_restored_addresses_leave_the_limit_to_the_next_failure(event: str) -> None:
     sim = healthy_sim()
@@ -47,6 +48,7 @@ def test_restored_addresses_leave_the_limit_to_the_next_failure(event: str) -> N
     assert (SEVENTH in sim.dns(NAMES[3]), sim.held_ids()) == (False, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failback", ["auto", "manual"])
 def test_withdrawals_that_are_not_written_yet_use_up_the_limit(failback: str) -> None:
     sim = healthy_sim(failback=failback)
@@ -74,6 +76,7 @@ def hold_seventh(sim: ControllerSim) -> str:
     return change_id
 
 
+@pytest.mark.slow
 def test_recovery_does_not_end_the_hold_of_an_unshared_address() -> None:
     sim = healthy_sim()
     change_id = hold_seventh(sim)

@@ -23,6 +23,7 @@ def fail(sim: ControllerSim, *addresses: str) -> None:
     sim.wait(5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("priorities", "failed", "remaining"),
     [
@@ -75,6 +76,7 @@ def test_limit_applies_to_addresses_of_a_single_name():
     assert len(sim.held_ids()) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [{"total": 0.49}, {"max_withdraw": 0.3}, {"max_withdraw": 0.0}])
 def test_stricter_limit_still_holds_in_a_later_window(limit):
     sim = two_names([A, B, C], **limit)
@@ -91,6 +93,7 @@ def test_name_within_its_own_limit_is_not_held_by_the_global_one():
     assert published(sim) == (B,)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 @pytest.mark.parametrize("is_rejected", [False, True])
 def test_recovery_of_another_server_ends_a_hold_unless_it_is_rejected(should_restart, is_rejected):
@@ -109,6 +112,7 @@ def test_recovery_of_another_server_ends_a_hold_unless_it_is_rejected(should_res
     assert bool(sim.held_ids()) == is_rejected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("addresses", "failed", "remaining"),
     [
@@ -144,6 +148,7 @@ def test_server_error_moves_all_names_to_their_fallback():
     assert (published(sim), sim.held_ids()) == ((E,), [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("status", "limits"),
     [(403, {}), (429, {}), (500, {"total": 0.49}), (500, {"max_withdraw": 0.3})],
@@ -171,12 +176,14 @@ def own_primaries(total: float = 0.5, **policy: object) -> tuple[ControllerSim, 
     return healthy_sim(settings(*lbs, guard=GuardSettings(total))), primaries
 
 
+@pytest.mark.slow
 def test_all_primaries_leave_for_a_passing_standby():
     sim, primaries = own_primaries()
     fail(sim, *primaries)
     assert (published(sim), sim.held_ids(), critical_kinds(sim)) == ((A,), [], set())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [{"total": 0.25}, {"max_withdraw": 0.0}])
 def test_stricter_limit_holds_a_move_to_a_standby(limit):
     sim, primaries = own_primaries(**limit)
@@ -184,6 +191,7 @@ def test_stricter_limit_holds_a_move_to_a_standby(limit):
     assert sim.held_ids()
 
 
+@pytest.mark.slow
 def test_standby_that_is_only_forced_up_does_not_lift_the_limit():
     sim, primaries = own_primaries()
     assert sim.command("force-up", A).ok

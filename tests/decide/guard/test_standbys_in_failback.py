@@ -7,6 +7,8 @@ from dnslb.decide.events_and_actions import LeaseChanged, SettingsChanged, State
 from dnslb.model.state.decision_settings import GuardSettings, Settings
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 
+pytestmark = pytest.mark.slow
+
 IP_A, IP_B, IP_C, IPV6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::2"
 NAMES = [f"n{i}.example.org" for i in range(10)]
 
@@ -43,7 +45,6 @@ def failed_over_sim(config: Settings) -> ControllerSim:
     return sim
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("outage_s", [5, 1200])
 @pytest.mark.parametrize("standby", [IP_B, IPV6])
 def test_names_return_to_their_recovered_primary(outage_s: float, standby: str) -> None:
@@ -220,7 +221,6 @@ def test_restarted_instance_knows_the_recent_failovers() -> None:
     assert published_addresses(sim) == {(IP_A,)}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("outage_s", [5, 1200])
 @pytest.mark.parametrize("fallback_ips", [(IP_B,), (IP_B, IP_C), (IPV6,)])
 def test_fallback_leaves_without_approval_when_an_endpoint_recovers(

@@ -24,6 +24,7 @@ def make_withdrawal(
     return Withdrawal(lb, key, addresses, frozenset(), has_healthy_endpoint, max_withdraw)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("published_count", [1, 3, 10, 100, 1000])
 def test_percentage_limit_is_rounded_up_without_floating_point_error(published_count: int) -> None:
     """7 % of 100 is 7, despite binary rounding."""
@@ -101,6 +102,7 @@ def test_restored_guard_keeps_its_remaining_window_and_held_withdrawals() -> Non
         assert len(extra_withdrawal.addresses - held_ips_by_key[key]) == budget
 
 
+@pytest.mark.slow
 def test_stored_guard_state_is_small_and_yields_the_same_decisions() -> None:
     """It is stored with every decision, however many load balancers there are."""
     published_counts = {f"w{number:03}": 4 for number in range(200)}
@@ -126,6 +128,7 @@ def test_stored_guard_state_is_small_and_yields_the_same_decisions() -> None:
             guard, now = successor, now.advanced_by(5)
 
 
+@pytest.mark.slow
 def test_unread_zones_count_toward_the_total_with_their_last_written_records() -> None:
     """After a restart, the first zone that is read must not be treated as the whole installation.
 

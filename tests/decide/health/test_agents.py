@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
@@ -157,6 +159,7 @@ def test_disconnected_agent_has_no_vote_until_it_reports_again() -> None:
     assert sim.dns(WWW) == (IP_B,)
 
 
+@pytest.mark.slow
 def test_alerts_about_disconnected_agents_keep_their_severity() -> None:
     sim = start_sim()
     sim.wait(20)

@@ -44,6 +44,7 @@ def test_network_loss_at_one_of_three_agents_leaves_dns_unchanged(sim) -> None:
     assert sim.dns("www.example.org") == ENDPOINT_IPS[1:]
 
 
+@pytest.mark.slow
 def test_network_loss_at_two_of_three_agents_loses_quorum_and_freezes_dns(sim) -> None:
     isolate_agents(sim, "a1", "a2")
     sim.wait(60)
@@ -103,6 +104,7 @@ def test_failed_endpoint_is_withdrawn_immediately_while_anchors_are_reachable(si
     assert sim.dns("www.example.org") == ENDPOINT_IPS[1:]
 
 
+@pytest.mark.slow
 def test_single_agent_withdraws_nothing_while_no_anchor_responds() -> None:
     sim = ControllerSim(anchored_settings(*ANCHOR_IPS, agents=("a1",))).start()
     sim.vote_all("up")
@@ -174,6 +176,7 @@ def test_each_failure_waits_for_its_own_check_of_the_anchors(sim) -> None:
     assert sim.dns("www.example.org") == ENDPOINT_IPS[2:]
 
 
+@pytest.mark.slow
 def test_watchdog_does_not_wait_for_slow_anchors() -> None:
     anchors = (Monitor("tcp", ANCHOR_IPS[0], 53, interval_s=60),)
     sim = ControllerSim(

@@ -184,6 +184,7 @@ def test_failure_under_an_override_is_not_counted_as_a_flap() -> None:
     assert recovery_delays(Policy(), 20, 9, is_overridden=True) == pytest.approx([3] * 9)
 
 
+@pytest.mark.slow
 def test_restarting_a_drained_server_is_not_counted_as_a_flap() -> None:
     name, address = "www.example.org", "192.0.2.1"
     sim = ControllerSim(settings(make_balancer(name, address, "192.0.2.2"))).start()

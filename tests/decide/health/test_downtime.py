@@ -45,6 +45,7 @@ def test_deadline_continues_where_the_last_process_stopped(down_after_s, vote):
     assert blocked_sentences(sim)
 
 
+@pytest.mark.slow
 def test_observed_time_adds_up_across_restarts():
     sim = failing_for(5)
     alert_counts = []
@@ -83,6 +84,7 @@ def test_row_of_an_older_release_keeps_all_its_time():
     assert blocked_sentences(sim)
 
 
+@pytest.mark.slow
 def test_remembered_failure_is_worded_as_last_seen_down():
     sim = restarted_after(failing_for(40), 100)
     assert sim.status.loadbalancers[WWW].endpoints[0].reason.endswith("; last seen down")

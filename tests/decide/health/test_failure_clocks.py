@@ -50,6 +50,7 @@ def test_down_after_continues_with_a_new_port():
     assert_withdrawn_after(sim, 5)
 
 
+@pytest.mark.slow
 def test_withdrawn_address_does_not_wait_for_down_after_again_after_a_restart():
     policy = {"down_after_s": 15, "when_all_down": "fallback", "fallback": (IP_C,)}
     sim = ControllerSim(settings(make_balancer(WWW, A, B, **policy))).start()
@@ -67,6 +68,7 @@ def test_withdrawn_address_does_not_wait_for_down_after_again_after_a_restart():
     assert sim.dns(WWW) == (IP_C,)
 
 
+@pytest.mark.slow
 def test_unknown_health_pauses_down_after_and_never_withdraws():
     sim = failing_sim(14)
     sim.vote_all({A: "unknown"})
@@ -99,6 +101,7 @@ def test_down_after_continues_when_the_address_is_removed_and_awaits_its_replace
     assert_withdrawn_after(sim, 5)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("absent_s", "remaining_s"), [(60, 5), (600, 15)])
 def test_clock_outlives_its_name_for_ten_minutes(absent_s, remaining_s):
     sim = failing_sim(10)
@@ -118,6 +121,7 @@ def test_follower_keeps_the_clock_for_its_takeover():
     assert_withdrawn_after(sim, 5)
 
 
+@pytest.mark.slow
 def test_down_after_adds_up_over_restarts():
     sim = failing_sim(6.5)
     failed_wall = sim.now.wall - 6.5
@@ -151,6 +155,7 @@ def test_stored_clock_expires_after_ten_minutes_of_downtime():
     assert_withdrawn_after(sim, 15)
 
 
+@pytest.mark.slow
 def test_stored_clock_of_a_lasting_failure_is_renewed_before_it_expires():
     sim = failing_sim(0)
     sim.vote_all({B: "down"})
@@ -235,6 +240,7 @@ def test_outage_alert_knows_a_stored_failure_after_a_restart():
     assert sentence.startswith(f"{A} in {WWW} failed and was withdrawn from DNS")
 
 
+@pytest.mark.slow
 def test_restart_does_not_split_an_outage_of_stored_and_withdrawn_addresses():
     other_lb = make_balancer("api.example.org", "192.0.2.3", "192.0.2.4")
     sim = ControllerSim(settings(make_balancer(WWW, A, B), other_lb)).start()

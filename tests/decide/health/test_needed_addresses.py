@@ -5,6 +5,8 @@ import pytest
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint
 from tests.decide.interruptions import WWW, A, B, healthy_sim
 
+pytestmark = pytest.mark.slow
+
 FALLBACK = "192.0.2.99"
 
 
@@ -28,7 +30,6 @@ def test_damping_delays_an_address_beside_one_that_is_up():
     assert sim.dns(WWW) == (B,)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("policy", [{}, {"when_all_down": "fallback", "fallback": (FALLBACK,)}])
 @pytest.mark.parametrize("vote", ["down", "unknown"])
 def test_damped_address_returns_when_no_published_one_is_up(policy, vote):

@@ -24,6 +24,7 @@ def play(*stages: tuple[str, int], servers: tuple[str, ...] = (A, B), response: 
 SWING = ((A, 40), ("", 10), (B, 30), ("", 5), (A, 10))
 
 
+@pytest.mark.slow
 def test_third_hang_of_a_swing_pages_until_ten_minutes_after_the_failures() -> None:
     assert not play(*SWING[:-1])
     assert play(*SWING)
@@ -31,6 +32,7 @@ def test_third_hang_of_a_swing_pages_until_ten_minutes_after_the_failures() -> N
     assert not play(*SWING, ("", 600))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "stages",
     [
@@ -44,6 +46,7 @@ def test_hangs_without_a_takeover_do_not_page(stages) -> None:
     assert not play(*stages)
 
 
+@pytest.mark.slow
 def test_deploy_and_rollback_with_errors_do_not_page() -> None:
     assert not play(*SWING, response="502")
 

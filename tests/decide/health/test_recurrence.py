@@ -5,6 +5,8 @@ import pytest
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.interruptions import WWW, A, B, healthy_sim
 
+pytestmark = pytest.mark.slow
+
 THIRD = "192.0.2.3"
 IPV6 = "2001:db8::1"
 
@@ -106,7 +108,6 @@ def test_servers_that_fail_in_turn_page_from_the_sixth_round_until_they_are_stab
     assert pages(sim) == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("listed", "failing", "up_s"),
     [((A, B, THIRD), (A, B), 2), ((A, IPV6), (A, IPV6), 2), ((A, B), (A, B), 60)],

@@ -138,6 +138,7 @@ def test_removed_address_keeps_its_own_check() -> None:
     assert f"http://{IP_A}:8080/old" in [monitor.url for monitor in sim.checked_monitors.monitors]
 
 
+@pytest.mark.slow
 def test_failed_removed_address_leaves_if_only_another_removed_one_is_healthy() -> None:
     sim = serving_sim(make_balancer(WWW, IP_A, IP_B))
     reload(sim, discovering_balancer())
@@ -170,6 +171,7 @@ def test_after_a_restart_a_removed_address_borrows_the_check_of_another_endpoint
     assert sim.dns(WWW) == (IP_B,)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_restarted", [False, True])
 def test_removed_address_that_an_unconfirmed_write_may_have_added_is_checked(
     has_restarted: bool,
@@ -234,6 +236,7 @@ def test_empty_source_does_not_keep_a_removed_address_after_a_restart() -> None:
     assert restart_controller(sim, discovering_balancer(IP_B, IP_C)).dns(WWW) == (IP_B, IP_C)
 
 
+@pytest.mark.slow
 def test_source_that_was_added_later_is_stored_without_a_dns_change() -> None:
     """Rule 4.10 of `votes.md`."""
     sim = serving_sim(make_balancer(WWW, IP_A, IP_B))
@@ -262,6 +265,7 @@ def test_source_keeps_its_own_addresses_if_its_stored_targets_are_lost() -> None
     assert restart_controller(sim, discovering_balancer(IP_C)).dns(WWW) == (IP_A, IP_B, IP_C)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("votes", [{IP_A: "unknown", IP_B: "up"}, {IP_A: "down", IP_B: "down"}])
 def test_restart_keeps_a_removed_address_beside_a_republished_one(votes: dict[str, str]) -> None:
     old_sim = serving_sim(make_balancer(WWW, IP_A, IP_B))

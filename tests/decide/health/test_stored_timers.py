@@ -14,6 +14,8 @@ from tests.decide.interruptions import (
     successor_of,
 )
 
+pytestmark = pytest.mark.slow
+
 
 def leader_and_follower() -> tuple[ControllerSim, ControllerSim]:
     """Simulate two members that have found both addresses healthy. Further writes hang."""
@@ -103,7 +105,6 @@ def restarted_without_majority(sim: ControllerSim) -> ControllerSim:
     return sim
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("step_s", [3600, -3600])
 @pytest.mark.parametrize("uptime_s", [1, 20])
 def test_clock_step_does_not_expire_a_stored_failure(uptime_s, step_s):

@@ -29,6 +29,7 @@ def restarted(names: list[str] = NAMES, **policy: object) -> ControllerSim:
     return ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure", [TIMEOUT, Reason("status", status=502)])
 def test_failed_server_leaves_its_unchecked_names_until_their_own_checks_pass(failure) -> None:
     sim = restarted()
@@ -47,6 +48,7 @@ def test_failures_without_a_presumption_leave_unchecked_names_alone() -> None:
     assert sim.dns(UNCHECKED) == (A, B)
 
 
+@pytest.mark.slow
 def test_address_is_unknown_where_the_presumption_does_not_count() -> None:
     sim = restarted(failback="manual")
     first_results = PRESUMED | websites(A, NAMES[:7], TIMEOUT) | websites(B, NAMES)
@@ -57,6 +59,7 @@ def test_address_is_unknown_where_the_presumption_does_not_count() -> None:
     assert sim.dns(UNCHECKED) == (B,)
 
 
+@pytest.mark.slow
 def test_name_that_is_left_with_a_presumed_failure_pages() -> None:
     """The other server has recovered, but returns to its unchecked websites only one by one."""
     names = [f"s{number:02}.example.org" for number in range(90)]

@@ -59,6 +59,7 @@ def suspended_by_name(sim: ControllerSim) -> dict[str | None, bool]:
     return {entry["lb"]: "suspended" in entry for entry in entries if entry["kind"] == "drain"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("subject", SUBJECTS)
 @pytest.mark.parametrize("kind", ["force-up", "force-down"])
 @pytest.mark.parametrize("end", ["expiry", "clear"])
@@ -119,6 +120,7 @@ def test_drain_outlasts_a_series_of_forces():
     assert [record.reason for record in sim.state.overrides.values()] == ["disk"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step_s", [0, -3600])
 @pytest.mark.parametrize("reason", ["disk", "deployment"])
 def test_later_of_a_drain_and_a_force_up_wins_whatever_the_clock_does(step_s, reason):
@@ -150,6 +152,7 @@ def test_suspended_drain_does_not_exempt_another_drain_from_the_safety_check():
     assert not send(settle(sim), "drain", reason="deployment").ok
 
 
+@pytest.mark.slow
 def test_drain_of_a_check_that_is_gone_is_suspended_too():
     sim = start(make_balancer(WWW, IP_1, IP_2, IP_3))
     drain(sim, f"tcp://{IP_1}:80")
@@ -187,6 +190,7 @@ def test_force_stops_mentioning_a_drain_that_has_expired():
     assert "drained" not in settle(sim).status.loadbalancers[WWW].endpoints[0].reason
 
 
+@pytest.mark.slow
 def test_advice_for_a_forgotten_force_up_keeps_the_drain():
     sim = start(SITES_LB)
     drain(sim)

@@ -37,6 +37,7 @@ def sim() -> ControllerSim:
     return resolve_to(start(with_host(WWW)), IP_2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "subject", [HOST, f"{HOST}.", HOST.upper(), f"{HOST}:80", f"tcp://{HOST}:80"]
 )
@@ -74,11 +75,13 @@ def test_clear_of_the_address_releases_a_drain_of_the_host(sim: ControllerSim) -
     assert settle(sim).dns(WWW) == (IP_1, IP_2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("subject", [f"{HOST}:8080", f"http://{HOST}:80/", "web3.example.net:80"])
 def test_other_port_protocol_or_host_selects_nothing(sim: ControllerSim, subject: str) -> None:
     assert "no endpoint matches" in sim.command("drain", subject).sentence
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("written", "subject"),
     [

@@ -41,6 +41,7 @@ def assert_drains(sim: ControllerSim, *addresses: str) -> None:
     assert {successor.dns(lb.name) for lb in lbs} == {published}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "address", "drained"), [("clear", IP_2, ()), ("drain", IP_3, (IP_2, IP_3))]
 )
@@ -59,6 +60,7 @@ def test_command_while_the_drain_of_a_later_name_is_being_stored(
     assert_drains(sim, *drained)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("gap_s", [0, 1], ids=["same instant", "different instants"])
 @pytest.mark.parametrize(
     ("kind", "address", "drained"),

@@ -93,6 +93,7 @@ def test_force_down_has_no_last_resort() -> None:
     assert IP_2 not in vote_and_wait(reload(sim, LB_A, LB_B), IP_1).dns(LB_B.name)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command_kind", ["clear", "force-up"])
 @pytest.mark.parametrize(("target_lb", "other_lb"), [(LB_A, LB_B), (LB_B, LB_A)])
 def test_command_for_one_name_sticks_and_the_drain_still_spreads(
@@ -149,6 +150,7 @@ def test_command_for_the_only_name_leaves_later_names_covered(narrow_kind: Comma
     assert (IP_2 in sim.dns(LB_A.name)) == (narrow_kind != "force-down")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["drain", "force-down"])
 @pytest.mark.parametrize("replacement", [None, "drain", "force-up"])
 @pytest.mark.parametrize(

@@ -43,6 +43,7 @@ def test_drain_of_an_address_leaves_the_servers_other_address():
     assert published(sim) == {WEB1[0], *WEB2}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("apply", [reload, restart])
 def test_drain_covers_later_addresses_and_names(drained, apply):
     sim = apply(drained, *(named(name, web1=NEW, web2=WEB2) for name in (WWW, API)))
@@ -128,6 +129,7 @@ def test_server_that_takes_over_drained_addresses_keeps_its_own_in_dns(drained):
     assert published(reload(drained, named(WWW, web2=WEB1 + WEB2, web3=NEW))) == {*WEB2, *NEW}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("web1", [(), NEW], ids=["retired", "renumbered"])
 def test_clear_keeps_the_drain_of_the_server_that_reuses_the_addresses(drained, web1):
     reload(drained, named(WWW, web1=web1, web2=WEB2))

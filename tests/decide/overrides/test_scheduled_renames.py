@@ -5,6 +5,8 @@ import pytest
 from tests.decide.overrides.harness import WWW, reload, start
 from tests.decide.overrides.named_servers import BOTH, NEW, WEB1, WEB2, named, published
 
+pytestmark = pytest.mark.slow
+
 RENAMED = named(WWW, app1=WEB1, web2=WEB2)
 LEAD_S = 600
 

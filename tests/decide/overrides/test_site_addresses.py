@@ -35,6 +35,7 @@ def relabelled_sim() -> ControllerSim:
     return reload(sim, RELABELLED)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["drain", "force-down"])
 @pytest.mark.parametrize("change", [reload, restart])
 @pytest.mark.parametrize("new_site", ["fra-1", "ams", ""])
@@ -117,6 +118,7 @@ def test_force_down_of_the_new_site_prevails_over_the_former_sites_drain(
     assert settle(sim).dns(WWW) == (IP_1,)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", [("drain", "force-down"), ("force-down", "drain")])
 def test_force_down_prevails_among_former_sites(kinds: tuple[CommandKind, CommandKind]) -> None:
     sim = start(IN_SITE)

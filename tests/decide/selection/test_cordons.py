@@ -61,6 +61,7 @@ def test_cordon_withdraws_at_once_and_uncordon_publishes_again() -> None:
     assert "no longer drained by Kubernetes (node node-2)" in sim.status.changes[0].reason
 
 
+@pytest.mark.slow
 def test_cordons_neither_need_nor_use_up_the_withdrawal_limit() -> None:
     sim = published_sim(IP_A, IP_B, IP_C, IP_D, max_withdraw=0.5)
     report_nodes(sim, IP_A, IP_B, IP_C, IP_D, cordoned_ips=(IP_A, IP_B))

@@ -44,6 +44,7 @@ def start(*addresses: str, others=(), **options) -> ReasonSim:
     return sim
 
 
+@pytest.mark.slow
 def test_fallback_stays_out_from_the_loss_of_the_uplink_to_its_return() -> None:
     sim = start(A, B)
     sim.fail({A: TIMEOUT, B: TIMEOUT}, 4)
@@ -57,6 +58,7 @@ def test_fallback_stays_out_from_the_loss_of_the_uplink_to_its_return() -> None:
     assert published(sim) == (PAGE,)
 
 
+@pytest.mark.slow
 def test_fallback_stays_out_while_a_firewall_refuses_all_connections() -> None:
     sim = start(A, B)
     sim.fail({A: REFUSED, B: REFUSED}, 2)

@@ -34,6 +34,7 @@ def test_record_with_the_desired_addresses_is_adopted_whatever_its_ttl() -> None
     assert (sim.dns(WWW), sim.held_ids()) == ((IP_A,), [])
 
 
+@pytest.mark.slow
 def test_adoption_survives_a_restart_right_afterwards() -> None:
     """The names pass one by one, which takes more commits than background work may use."""
     lbs = [make_balancer(f"w{i}.example.org", f"192.0.2.{i}", f"198.51.100.{i}") for i in range(12)]
@@ -119,6 +120,7 @@ def test_record_is_adopted_if_an_address_fails_before_another_has_a_result() -> 
     assert (sim.dns(WWW), sim.held_ids()) == ((IP_B,), [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("vote_rounds", "has_worked"),
     [
@@ -208,6 +210,7 @@ def sim_restarted_with_primary_down() -> ControllerSim:
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("primary_vote", "expected_ip"), [("up", IP_B), ("down", IP_D)])
 def test_existing_name_waits_for_its_other_primary_after_a_start(
     primary_vote: str, expected_ip: str
@@ -228,6 +231,7 @@ def test_wait_of_an_existing_name_ends_10_s_after_the_start() -> None:
     assert sim.dns(WWW) == (IP_D,)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [("drain", IP_A), ("force-down", IP_A), ("force-up", IP_D)])
 def test_wait_after_a_start_does_not_delay_an_override(command: tuple[str, str]) -> None:
     sim = sim_restarted_with_primary_down()

@@ -64,6 +64,7 @@ def outage_alert(sim: ControllerSim) -> StatusAlert:
     return alert
 
 
+@pytest.mark.slow
 @with_each_kind_of_check
 def test_failed_server_is_withdrawn_without_approval_and_returns(make) -> None:
     sim = first_start(A, B, make=make)
@@ -74,6 +75,7 @@ def test_failed_server_is_withdrawn_without_approval_and_returns(make) -> None:
     assert sim.dns(WWW) == (A, B)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("working", "broken"),
     [
@@ -94,6 +96,7 @@ def test_server_that_may_work_stays_if_only_a_broken_one_passes(working, broken)
     assert urgent_alerts(sim)["visitors"] == "warning"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "responses",
     [
@@ -117,6 +120,7 @@ def test_withdrawn_server_that_starts_to_respond_but_fails_the_check_is_reported
     assert urgent_alerts(sim) == {"visitors": "warning"}
 
 
+@pytest.mark.slow
 def test_drain_ends_the_advice_to_drain() -> None:
     sim = first_start(A, B)
     responses = {A: ("404", "404"), B: WORKING}
@@ -141,6 +145,7 @@ def test_address_stays_down_when_the_server_that_passed_fails_too() -> None:
     assert sim.dns(WWW) == (A, B)
 
 
+@pytest.mark.slow
 def test_family_in_which_nothing_has_passed_stays_in_dns() -> None:
     sim = first_start(A, B, A6, B6)
     run(sim, {A6, B6}, 60)
@@ -158,6 +163,7 @@ def test_force_up_is_no_evidence_that_a_family_can_be_checked() -> None:
     assert sim.dns(WWW, "AAAA") == (A6, B6)
 
 
+@pytest.mark.slow
 @with_each_kind_of_check
 @pytest.mark.parametrize("addresses", [(A, B, C), (A, B, C, A6, B6, C6)])
 def test_withdrawing_most_addresses_pages_until_one_passes(make, addresses) -> None:
@@ -189,6 +195,7 @@ def test_addresses_that_have_passed_do_not_page_even_after_a_restart(make) -> No
     assert urgent_alerts(restarted) == {"outage": "warning", "degraded": "warning"}
 
 
+@pytest.mark.slow
 @with_each_kind_of_check
 def test_new_addresses_that_were_never_in_dns_do_not_page(make) -> None:
     sim = first_start(C, make=make)
@@ -199,6 +206,7 @@ def test_new_addresses_that_were_never_in_dns_do_not_page(make) -> None:
     assert set(urgent_alerts(sim).values()) == {"warning"}
 
 
+@pytest.mark.slow
 @with_each_kind_of_check
 def test_page_continues_after_a_restart_until_the_addresses_pass(make) -> None:
     sim = first_start(A, B, C, make=make)
@@ -226,6 +234,7 @@ def test_replicas_that_fail_by_design_do_not_page() -> None:
     assert (sim.dns(WWW), urgent_alerts(sim)) == ((C,), {})
 
 
+@pytest.mark.slow
 def test_guard_limits_the_withdrawals_from_adopted_records() -> None:
     names = [f"w{number}.example.org" for number in range(12)]
     sim = ControllerSim(settings(*(auto_checked_balancer(A, B, C, D, name=n) for n in names)))

@@ -42,6 +42,8 @@ from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UNKNOWN, UP, Report
 from tests.decide.auto_check_servers import auto_checked_balancer
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
+pytestmark = pytest.mark.slow
+
 ZONES = ("a.example", "b.example")
 NAMES = [f"n{number}.{ZONES[number % 2]}" for number in range(4)]
 A, B, C = SERVERS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
@@ -526,7 +528,6 @@ def first_difference(case: RandomCase | Script) -> tuple[int, str, object, objec
     return next(differences, None)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("seed", "kind"), [*enumerate(get_args(Kind.__value__) * 2)])
 def test_each_name_gets_the_result_that_it_would_get_alone(seed: int, kind: Kind) -> None:
     assert first_difference(RandomCase(seed, kind)) is None

@@ -50,6 +50,7 @@ def test_record_survives_every_order_of_failure_and_recovery(
                 assert sim.dns(NAME), (order, address, vote)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("min_published", [1, 3, 0.5])
 def test_blocked_ipv4_checks_keep_every_record_and_page_once(min_published: float) -> None:
     sim = healthy_sim(settings_of((*PRIMARY, *STANDBY), names=3, min_published=min_published))

@@ -32,6 +32,7 @@ def target_after(sim: ControllerSim, votes: dict[str, str], wait_s: float) -> st
     return target
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pool_name", ["pool.example.org", "*.example.org"])
 @pytest.mark.parametrize("targets", [[POOL], [POOL, SORRY]])
 def test_failover_of_the_target_neither_switches_nor_pages(targets, pool_name) -> None:
@@ -43,6 +44,7 @@ def test_failover_of_the_target_neither_switches_nor_pages(targets, pool_name) -
     assert target_after(sim, {POOL: "up"}, 60) == POOL
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("down_after_s", [0.0, 60.0])
 def test_failure_that_outlasts_the_ttl_counts(down_after_s: float) -> None:
     sim = start(POOL, SORRY, down_after_s=down_after_s)
@@ -50,6 +52,7 @@ def test_failure_that_outlasts_the_ttl_counts(down_after_s: float) -> None:
     assert target_after(sim, {}, 10) == SORRY
 
 
+@pytest.mark.slow
 def test_restart_keeps_the_wait() -> None:
     old_sim = start(POOL, SORRY)
     target_after(old_sim, {POOL: "down", PRIMARY: "down"}, 20)
@@ -72,6 +75,7 @@ def test_failure_without_a_failover_counts_after_30_s() -> None:
     assert target_after(sim, {POOL: "down"}, 32) == SORRY
 
 
+@pytest.mark.slow
 def test_failed_target_is_not_published_again_during_a_later_failover() -> None:
     sim = start(POOL, SORRY)
     target_after(sim, {POOL: "down"}, 60)

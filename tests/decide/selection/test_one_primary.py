@@ -112,6 +112,7 @@ def test_promotion_is_noticed_although_no_vote_changes() -> None:
     assert published(sim) == (B,)
 
 
+@pytest.mark.slow
 def test_new_process_adds_no_primary_until_the_published_one_has_a_result() -> None:
     sim = new_sim()
     report(sim, {A: PrimaryClaim("a", 900), B: REPLICA}, 10)
@@ -175,6 +176,7 @@ def sim_after_failover(old_offset: int = NOT_PROMOTED, **policy) -> ControllerSi
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 @pytest.mark.parametrize("has_returned_earlier", [False, True])
 @pytest.mark.parametrize("old_claim", [PrimaryClaim("restarted"), PrimaryClaim("a", 500)])
@@ -211,6 +213,7 @@ def test_force_down_of_the_successor_does_not_publish_a_superseded_primary() -> 
     assert published(sim) == (B,)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "steps",
     [[PrimaryClaim("a", 950)], [PrimaryClaim("a", 15)], [REPLICA, PrimaryClaim("a")]],
@@ -223,6 +226,7 @@ def test_superseded_primary_returns_after_its_own_promotion(steps: list[Role]) -
     assert (published(sim), critical_kinds(sim)) == ((A,), set())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 @pytest.mark.parametrize(
     ("successor", "expected"),
@@ -254,6 +258,7 @@ def replica_of_a(run_id: str) -> Reason:
     return ReplicaIdentity(run_id, "data_of_a").to_reason()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 @pytest.mark.parametrize(
     "undecided",

@@ -48,6 +48,7 @@ def test_it_can_be_turned_off():
     assert failing_sim(new_sim(is_enabled=False)).dns(WEB) == ()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when_all_down", ["keep", "none", "all"])
 def test_preferred_addresses_are_published_without_a_page(when_all_down):
     sim = failing_sim(new_sim(when_all_down=when_all_down))
@@ -86,6 +87,7 @@ def test_inconclusive_checks_delay_it_by_ten_seconds():
     assert sim.dns(WEB) == (IP_A, IP_B)
 
 
+@pytest.mark.slow
 def test_it_ends_for_good_once_an_address_has_passed():
     sim = failing_sim(new_sim(when_all_down="none"))
     sim.vote_all({IP_B: "up"})
@@ -117,6 +119,7 @@ def test_name_with_records_is_not_new(adopt_existing):
     assert sim.applied_plans == []
 
 
+@pytest.mark.slow
 def test_addresses_that_never_passed_spend_no_shared_budget():
     other_ips = ("198.51.100.1", "198.51.100.2")
     sim = new_sim(make_balancer(WWW, *other_ips), guard=GuardSettings(0.25, total_from=1)).start()

@@ -45,6 +45,7 @@ def assert_withdrawn_after(sim: ControllerSim, delay_s: float) -> None:
     assert sim.dns(WWW) == (B,)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("interruption", "period_s"), [("removal", 1), ("restart", 5)])
 def test_grace_period_does_not_restart(interruption, period_s):
     sim = recovering_sim()
@@ -56,6 +57,7 @@ def test_grace_period_does_not_restart(interruption, period_s):
     assert not any(map(sim.state.table, TIMER_TABLE_NAMES))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("interruption", ["removal", "restart"])
 def test_blocked_withdrawal_is_reported_30_s_after_the_grace_period(interruption):
     sim = recovering_sim()
@@ -81,6 +83,7 @@ def test_follower_does_not_repeat_a_grace_period_whose_end_was_not_stored():
     assert sim.dns(WWW) == (B,)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts_first", [False, True])
 def test_relapse_gets_a_new_grace_period(restarts_first):
     sim = recovering_sim()

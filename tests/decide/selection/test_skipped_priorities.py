@@ -24,6 +24,7 @@ from tests.decide.dual_stack import (
 )
 
 
+@pytest.mark.slow
 def test_whole_name_moves_when_the_primary_loses_ipv4_and_returns_with_it() -> None:
     sim = healthy_sim(settings_of(PRIMARY, STANDBY, names=10))
     sim.vote_all({PRIMARY_V4: "down"})
@@ -38,6 +39,7 @@ def test_whole_name_moves_when_the_primary_loses_ipv4_and_returns_with_it() -> N
     assert (published(sim), sim.alert_kinds()) == (PRIMARY, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["drain", "force-down"])
 @pytest.mark.parametrize("family_count", [1, 2])
 def test_override_and_its_end_need_no_approval(kind: CommandKind, family_count: int) -> None:
@@ -68,6 +70,7 @@ def test_limit_of_zero_holds_skipped_addresses_and_standbys(limit: dict[str, flo
     assert set(published(sim)) == {*PRIMARY, *STANDBY}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("votes", "expected"),
     [
@@ -85,6 +88,7 @@ def test_name_moves_only_to_gain_ipv4(votes: dict[str, str], expected: tuple[str
     assert published(sim) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unknown", [[PRIMARY_V4], [STANDBY_V4], STANDBY, [*PRIMARY, *STANDBY]])
 def test_unknown_health_does_not_move_the_name_back(unknown: list[str]) -> None:
     sim = healthy_sim(settings_of(PRIMARY, STANDBY))
@@ -192,6 +196,7 @@ def test_watchdog_applies_min_published_to_the_standby(min_published: float) -> 
     assert "failover-blocked" in sim.alert_kinds()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("failed_address", "expected"),
     [(None, {PRIMARY_V6}), (PRIMARY_V4, set(STANDBY)), (PRIMARY_V6, set(STANDBY))],

@@ -32,6 +32,7 @@ def report_pages(sim: ControllerSim, names: list[str], failure: Reason | None) -
         sim.feed(ReportArrived(report))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("failure", "result_count", "overdue_s"),
     [
@@ -89,6 +90,7 @@ def test_failed_address_does_not_page_while_the_other_pages_are_on_schedule() ->
     assert "failover-blocked" not in sim.alert_kinds()
 
 
+@pytest.mark.slow
 def test_page_stays_open_when_the_other_pages_get_back_on_schedule() -> None:
     sim = started_with_two_addresses()
     report_one_failure(sim, 10)

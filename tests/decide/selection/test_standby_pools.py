@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.dual_stack import critical_kinds, endpoints_of
 
@@ -17,6 +19,7 @@ def start() -> ControllerSim:
     return sim
 
 
+@pytest.mark.slow
 def test_default_pool_follows_the_pools_own_standbys_in_its_own_order() -> None:
     sim = start()
     for failed, expected in ((A, B), (B, C), (C, D)):

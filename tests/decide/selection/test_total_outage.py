@@ -46,6 +46,7 @@ def restart_controller(
     return new_sim.start(guard_age_s=downtime_s)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "addresses", [(IP_A, IP_B, IP_C), (IP_A, IP_B, IPV6_A), (IPV6_A, IPV6_B), (IP_A, IPV6_A)]
 )
@@ -61,6 +62,7 @@ def test_all_addresses_are_republished_when_the_last_one_fails(addresses: tuple[
     assert published_ips(sim) == addresses
 
 
+@pytest.mark.slow
 def test_address_withdrawn_over_ten_minutes_ago_is_not_republished() -> None:
     """Rule 4.9 of `votes.md`."""
     sim = healthy_sim(IP_A, IP_B, IP_C)
@@ -80,6 +82,7 @@ def test_address_withdrawn_by_an_override_is_not_republished(command_kind: Comma
     assert published_ips(sim) == (IP_B, IP_C)
 
 
+@pytest.mark.slow
 def test_addresses_still_down_after_the_recovery_grace_period_are_withdrawn() -> None:
     sim = healthy_sim(IP_A, IP_B, IP_C)
     fail_in_turn(sim, IP_A, IP_B, IP_C)
@@ -90,6 +93,7 @@ def test_addresses_still_down_after_the_recovery_grace_period_are_withdrawn() ->
     assert published_ips(sim) == (IP_B,)
 
 
+@pytest.mark.slow
 def test_an_endpoint_that_flaps_during_the_recovery_does_not_shrink_the_set() -> None:
     sim = healthy_sim(IP_A, IP_B, IP_C)
     fail_in_turn(sim, IP_A, IP_B, IP_C)
@@ -105,6 +109,7 @@ def test_an_endpoint_that_flaps_during_the_recovery_does_not_shrink_the_set() ->
     assert published_ips(sim) == (IP_C,)
 
 
+@pytest.mark.slow
 def test_total_outage_does_not_republish_a_long_withdrawn_address() -> None:
     sim = healthy_sim(IP_A, IP_B, IP_C)
     fail_in_turn(sim, IP_A, gap_s=601)
@@ -112,6 +117,7 @@ def test_total_outage_does_not_republish_a_long_withdrawn_address() -> None:
     assert published_ips(sim) == (IP_B, IP_C)
 
 
+@pytest.mark.slow
 def test_ten_minute_republish_window_keeps_running_across_a_restart() -> None:
     for downtime_s, expected_ips in ((300, (IP_A, IP_B, IP_C)), (700, (IP_B, IP_C))):
         sim = healthy_sim(IP_A, IP_B, IP_C)
@@ -123,6 +129,7 @@ def test_ten_minute_republish_window_keeps_running_across_a_restart() -> None:
         assert published_ips(sim) == expected_ips
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_simultaneous", [True, False])
 def test_total_outage_state_survives_a_restart(is_simultaneous: bool) -> None:
     """If all failed at one instant, DNS never changed, so the outage itself must be stored."""
@@ -147,6 +154,7 @@ def test_single_failure_during_a_restart_is_not_a_total_outage() -> None:
     assert published_ips(sim) == (IP_B, IP_C)
 
 
+@pytest.mark.slow
 def test_new_leader_continues_the_recovery_grace_period() -> None:
     sim = healthy_sim(IP_A, IP_B, IP_C)
     fail_in_turn(sim, IP_A, IP_B, IP_C)
@@ -164,6 +172,7 @@ def test_new_leader_continues_the_recovery_grace_period() -> None:
     assert published_ips(new_sim) == (IP_A,)
 
 
+@pytest.mark.slow
 def test_names_that_share_an_endpoint_are_evaluated_independently() -> None:
     sim = ControllerSim(
         settings(make_balancer(WWW, IP_A, IP_B), make_balancer(API, IP_B, IP_C))
@@ -195,6 +204,7 @@ def test_a_reload_during_the_outage_changes_nothing() -> None:
     assert published_ips(sim) == (IP_A, IP_B, IP_C)
 
 
+@pytest.mark.slow
 def test_republished_addresses_are_withdrawn_after_the_outage_without_approval() -> None:
     """The first withdrawal was within the limit, so counting it again must not hold it now."""
     sim = healthy_sim(IP_A, IP_B, IP_C, IP_D, max_withdraw=0.25)
@@ -209,6 +219,7 @@ def test_republished_addresses_are_withdrawn_after_the_outage_without_approval()
     assert not sim.held_ids()
 
 
+@pytest.mark.slow
 def test_what_the_guard_held_is_held_after_the_outage_too() -> None:
     sim = healthy_sim(IP_A, IP_B, IP_C, IP_D, max_withdraw=0.5)
     sim.vote_all({IP_A: "down", IP_B: "down", IP_C: "down"})
@@ -222,6 +233,7 @@ def test_what_the_guard_held_is_held_after_the_outage_too() -> None:
     assert sim.held_ids() == [held_id]
 
 
+@pytest.mark.slow
 def test_withdrawing_republished_addresses_counts_against_the_limit() -> None:
     """Otherwise an outage would double the withdrawals allowed in a window."""
     addresses = tuple(f"192.0.2.{i}" for i in range(1, 21))
@@ -236,6 +248,7 @@ def test_withdrawing_republished_addresses_counts_against_the_limit() -> None:
     assert len(published_ips(sim)) == 10
 
 
+@pytest.mark.slow
 def test_address_withdrawn_with_approval_is_not_republished() -> None:
     """Neither an approved withdrawal nor a drain counts as a withdrawal for health alone."""
     sim = healthy_sim(IP_A, IP_B, IP_C, IP_D, max_withdraw=0.25)
@@ -269,6 +282,7 @@ def test_a_first_start_into_an_outage_publishes_nothing() -> None:
     )
 
 
+@pytest.mark.slow
 def test_when_all_down_all_keeps_every_address_during_the_recovery_grace_period() -> None:
     sim = healthy_sim(IP_A, IP_B, IP_C, when_all_down="all")
     fail_in_turn(sim, IP_A, IP_B, IP_C)

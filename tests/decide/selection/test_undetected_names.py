@@ -8,6 +8,8 @@ from tests.decide.auto_check_servers import auto_checked_balancer
 from tests.decide.controller_sim import ControllerSim, settings
 from tests.decide.website_reports import Results, report, websites
 
+pytestmark = pytest.mark.slow
+
 A, B = "192.0.2.1", "192.0.2.2"
 NAMES = [f"s{number:02}.example.org" for number in range(20)]
 CHECKED, UNCHECKED = NAMES[:7], NAMES[7:]

@@ -2,6 +2,8 @@
 
 from collections.abc import Mapping
 
+import pytest
+
 from dnslb.decide.events_and_actions import ReportArrived, SettingsChanged
 from dnslb.model.balancers.auto_checks.check_sets import checks_before_detection
 from dnslb.model.balancers.auto_checks.endpoints import template_endpoint
@@ -50,6 +52,7 @@ def report_statuses(sim: ControllerSim, statuses_by_address: Mapping[str, tuple[
         sim.wait(5, keep_fresh=False)
 
 
+@pytest.mark.slow
 def test_failed_options_request_withdraws_a_server_whose_page_is_cached() -> None:
     sim = published_sim(website_lb(options_path="/api/x"))
     report_statuses(sim, {IP_A: ("200", "404"), IP_B: ("200", "501")})

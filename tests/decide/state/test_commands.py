@@ -47,6 +47,7 @@ def test_refused_drain_lists_the_load_balancers_where_it_would_succeed() -> None
     assert sim.dns(names[0]) == (A,)
 
 
+@pytest.mark.slow
 def test_second_drain_extends_the_expiry_of_the_first() -> None:
     sim = ControllerSim(settings(make_balancer(WWW, A, B))).start()
     sim.vote_all("up")
@@ -61,6 +62,7 @@ def test_second_drain_extends_the_expiry_of_the_first() -> None:
         assert sim.dns(WWW) == addresses
 
 
+@pytest.mark.slow
 def test_drained_endpoint_is_not_counted_as_down() -> None:
     """Alert rules use this number to detect that a name has lost endpoints."""
     sim = ControllerSim(settings(make_balancer(WWW, A, B, "192.0.2.3"))).start()
@@ -83,6 +85,7 @@ def test_rejected_change_stays_listed_and_is_marked_as_dropped() -> None:
     assert [change.dropped for change in sim.status.changes] == [True]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("url", [f"tcp://{A}:80", f"{SHARED_URL}?a=b"])
 @pytest.mark.parametrize("removed_part", ["endpoint", "load balancer"])
 def test_override_of_an_endpoint_removed_from_the_config_can_be_cleared(
@@ -107,6 +110,7 @@ def test_override_of_an_endpoint_removed_from_the_config_can_be_cleared(
     assert not sim.state.operator.overrides
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "spelling",
     [
@@ -128,6 +132,7 @@ def test_commands_accept_every_spelling_of_an_endpoint(spelling: str) -> None:
     assert sim.command("clear", spelling).ok
 
 
+@pytest.mark.slow
 def test_repeated_clear_or_release_succeeds_but_an_unknown_name_fails() -> None:
     """A deployment can be repeated."""
     fra_endpoint = replace(make_endpoint(f"tcp://{A}:80"), site="fra")

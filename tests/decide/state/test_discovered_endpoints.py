@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from dnslb.control.why import why_message
 from dnslb.decide.events_and_actions import (
     LeaseChanged,
@@ -248,6 +250,7 @@ def test_static_endpoint_takes_precedence_over_its_discovered_duplicate() -> Non
     assert [monitor.host for monitor in sim.status.monitors.monitors] == [IP_A, IP_B, IP_C]
 
 
+@pytest.mark.slow
 def test_rediscovered_failed_endpoint_still_needs_failback_approval() -> None:
     """Rule 4.12 of `votes.md`."""
     sim = published_sim(IP_A, IP_B, failback="manual")
@@ -279,6 +282,7 @@ def test_failback_holds_are_forgotten_when_the_last_source_is_removed() -> None:
     assert not sim.state.guard.kept_out
 
 
+@pytest.mark.slow
 def test_hostname_fallback_is_published_only_once_it_is_resolved() -> None:
     policy = Policy(when_all_down="fallback", fallback=(IP_C,), fallback_names=("sorry.example",))
     unresolved_policy = replace(policy, fallback=())

@@ -143,6 +143,7 @@ def test_rejection_survives_restart_and_leader_change(
     ]
 
 
+@pytest.mark.slow
 def test_rejection_survives_a_restart_while_all_endpoints_are_down() -> None:
     sim, _ = sim_with_rejected_change(set_up_held_adoption)
     sim = vote_and_wait(restart(sim, dict.fromkeys(ALL_IPS, "down")), ALL_UP_VOTES)
@@ -245,6 +246,7 @@ def test_expiry_does_not_remove_a_drain_that_is_being_renewed() -> None:
     assert [override.reason for override in sim.state.operator.overrides.values()] == ["longer"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_uncertain", [False, True])
 @pytest.mark.parametrize(
     "command_kind",
@@ -281,6 +283,7 @@ def test_store_alert_clears_by_itself_after_a_refused_command() -> None:
     assert (sim.alert_kinds(), sim.dns(WWW)) == ([], ALL_IPS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "held", [set_up_held_adoption, set_up_held_withdrawal, set_up_held_failback]
 )
@@ -296,6 +299,7 @@ def test_rejection_survives_a_brief_removal_of_its_name(held: HeldChangeSetup) -
     assert not [kind for kind in sim.alert_kinds() if kind.startswith("held-")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("held", [set_up_held_adoption, set_up_held_withdrawal])
 def test_rejection_for_a_removed_name_lapses_after_ten_minutes(held: HeldChangeSetup) -> None:
     sim, _ = sim_with_rejected_change(held)

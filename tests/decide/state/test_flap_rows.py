@@ -64,6 +64,7 @@ def test_history_of_an_earlier_release_continues_unchanged() -> None:
     assert guard == GuardState(flaps=stored.flaps, flaps_age_s=30.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_stored_rows_always_equal_the_current_history(seed: int) -> None:
     rng = random.Random(seed)

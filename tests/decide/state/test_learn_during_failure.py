@@ -34,6 +34,7 @@ def down_addresses(sim):
     return set(sim.status.loadbalancers[WWW].down_since)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stored", [None, StoredAutoCheck(HTTP, (A, B))], ids=["new", "stored"])
 @pytest.mark.parametrize("failure", ["502", "timed out"])
 def test_redirect_to_https_does_not_beat_https(stored, failure):
@@ -46,6 +47,7 @@ def test_redirect_to_https_on_another_port_is_checked_over_http():
     assert respond(start(), (REFUSED_MESSAGE, REDIRECT_MESSAGE)) == HTTP
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("learn_count", [1, 2])
 @pytest.mark.parametrize(
     ("working", "failed"),
@@ -77,6 +79,7 @@ def test_failed_server_stays_down_until_it_passes_the_new_check(working, failed,
     assert sim.dns(WWW) == (A, B)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failed", [CACHED_REDIRECTING, ("502", "200"), only_https("502")])
 def test_outage_continues_through_learn(failed):
     sim = start()
@@ -89,6 +92,7 @@ def test_outage_continues_through_learn(failed):
     assert sim.status.loadbalancers[WWW].state == "healthy"
 
 
+@pytest.mark.slow
 def test_learn_accepts_http_once_no_server_has_https():
     sim = start()
     respond(sim, BOTH)

@@ -83,6 +83,7 @@ def test_unknown_health_of_a_new_name_does_not_page():
     assert urgent_alerts(sim) == {("warning", "unknown"), ("warning", "agent-suspect")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when_all_down", ["keep", "none"])
 @pytest.mark.parametrize("with_lease", [True, False])
 def test_name_that_has_worked_pages_also_after_a_restart(when_all_down, with_lease):
@@ -104,6 +105,7 @@ def test_name_that_has_worked_pages_after_its_object_is_recreated(when_all_down)
     assert is_paging(declare(sim, "down"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_written", [True, False])
 @pytest.mark.parametrize("restarts", [True, False])
 def test_name_published_without_passing_stays_new_when_recreated(is_written, restarts):

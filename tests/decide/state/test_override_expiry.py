@@ -7,6 +7,8 @@ from dnslb.model.operator_commands import Override
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.state_changes import set_overrides
 
+pytestmark = pytest.mark.slow
+
 WWW = "www.example.org"
 A, B, IP_C, IP_D = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"
 HOUR_S, YEAR_S = 3600.0, 365 * 86400.0
@@ -34,7 +36,6 @@ def reboot(old_sim: ControllerSim, *, downtime_s: float, ahead_s: float = 0.0) -
     return sim
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ahead_s", [2 * HOUR_S, 10 * YEAR_S])
 def test_override_does_not_expire_early_if_the_clock_is_ahead_after_boot(
     ahead_s: float,
@@ -114,7 +115,6 @@ def test_temporary_forward_clock_jump_expires_no_override() -> None:
     assert [kind for kind, _ in sim.log].count("clock") == 2
 
 
-@pytest.mark.slow
 def test_override_from_another_member_expires_on_time_despite_delay_or_skew() -> None:
     """It reaches a member that was down late, and one whose clock is wrong at a wrong time."""
     for skew_s, remaining_s in ((0.0, HOUR_S - 600), (-8 * HOUR_S, HOUR_S)):
@@ -132,7 +132,6 @@ def test_override_from_another_member_expires_on_time_despite_delay_or_skew() ->
         assert sim.dns(WWW) == (A, B)
 
 
-@pytest.mark.slow
 def test_an_approval_given_while_the_clock_was_ahead_does_not_count_hours_later() -> None:
     sim = start_sim(A, B, IP_C, IP_D)
     sim.vote_all({A: "down", B: "down", IP_C: "down"})

@@ -65,6 +65,7 @@ def test_relayed_reports_do_not_disprove_the_redirect(sim):
     assert warnings_after(sim, BOTH, ONLY_HTTP, via="member b") == [warning]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "servers", [(REDIRECTS, BOTH), (STOPPED, REDIRECTS), (BOTH, ONLY_HTTP), (REDIRECTS, STOPPED)]
 )

@@ -50,6 +50,7 @@ def test_records_stay_owned_if_the_provider_location_is_unchanged() -> None:
     assert sim.dns(NAME) == THREE_IPS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "capabilities", [Capabilities(), NO_MARKER_CAPABILITIES, MARKER_CAPABILITIES]
 )
@@ -239,6 +240,7 @@ def test_follower_shows_records_published_by_a_member_with_another_location() ->
     assert sim.status.loadbalancers[NAME].published == THREE_IPS
 
 
+@pytest.mark.slow
 def test_leader_change_between_different_provider_locations_needs_no_approval() -> None:
     state, markers_by_zone = state_published_at("a", NAME, REMOVED_NAME), {"example.org": OUR_TOKEN}
     for term, location in enumerate("bab", 1):
@@ -269,6 +271,7 @@ def test_without_a_marker_only_the_manually_edited_name_becomes_unmanaged() -> N
     assert sim.status.released_names == (REMOVED_NAME,)
 
 
+@pytest.mark.slow
 def test_name_in_a_different_zone_at_the_new_location_is_unmanaged() -> None:
     sim = sim_at_location("b", state_published_at("a"), capabilities=MARKER_CAPABILITIES)
     sim.zones = ("www.example.org", "example.org")

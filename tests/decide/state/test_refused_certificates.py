@@ -13,6 +13,8 @@ from tests.decide.auto_check_servers import (
 from tests.decide.controller_sim import ControllerSim, settings
 from tests.decide.state.detection_setup import HTTPS, A, B, only_https, respond, start, warnings
 
+pytestmark = pytest.mark.slow
+
 VALID = only_https("200")
 PLACEHOLDERS = [only_https(f"{SELF_SIGNED}200"), only_https(f"{OTHER_NAME}200")]
 EXPIRED = only_https("certificate: it has expired")

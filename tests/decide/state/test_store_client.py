@@ -25,6 +25,7 @@ def published_count(sim: ControllerSim) -> int:
     return sum(len(values) for _, values in sim.records.values())
 
 
+@pytest.mark.slow
 def test_a_new_lease_does_not_reset_the_withdrawal_window() -> None:
     """However long the process has run: the memory's age counts from when it was composed."""
     sim = ControllerSim(settings(*LBS)).start()
@@ -41,6 +42,7 @@ def test_a_new_lease_does_not_reset_the_withdrawal_window() -> None:
     assert len(sim.held_ids()) == 5
 
 
+@pytest.mark.slow
 def test_a_new_lease_does_not_reset_flaps() -> None:
     sim = ControllerSim(settings(make_balancer(WWW, A, B), guard=GuardSettings(1.0))).start()
     sim.vote_all("up")

@@ -32,6 +32,7 @@ from tests.decide.state.detection_setup import (
 STOPPED = (REFUSED_MESSAGE, REFUSED_MESSAGE)
 
 
+@pytest.mark.slow
 def test_check_moves_to_https_as_soon_as_all_servers_pass_it():
     sim = start()
     assert respond(sim, ONLY_HTTP) == HTTP
@@ -50,6 +51,7 @@ def test_failed_server_does_not_delay_the_move_to_https_and_stays_withdrawn():
     assert sim.dns(WWW) == (A,)
 
 
+@pytest.mark.slow
 def test_failure_of_the_server_without_https_does_not_move_the_check_even_after_a_restart():
     sim = start()
     respond(sim, ONLY_HTTP)
@@ -60,6 +62,7 @@ def test_failure_of_the_server_without_https_does_not_move_the_check_even_after_
     assert sim.dns(WWW) == (A, B)
 
 
+@pytest.mark.slow
 def test_move_to_https_keeps_an_accepted_status_and_accepts_no_new_one():
     sim = start()
     respond(sim, (REFUSED_MESSAGE, "404"))
@@ -69,6 +72,7 @@ def test_move_to_https_keeps_an_accepted_status_and_accepts_no_new_one():
     assert respond(sim, ("404", "200"), seconds=60) == HTTP
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("lasted_s", "wait_s"), [(0, 30), (120, 120)])
 def test_page_is_required_once_it_has_lasted_as_long_as_the_404(lasted_s, wait_s):
     sim = start()
@@ -79,6 +83,7 @@ def test_page_is_required_once_it_has_lasted_as_long_as_the_404(lasted_s, wait_s
     assert sim.dns(WWW) == (B,)
 
 
+@pytest.mark.slow
 def test_page_behind_an_accepted_redirect_becomes_required():
     accepts_redirect = HTTPS._replace(leads_to="https://example.org")
     sim = start(StoredAutoCheck(accepts_redirect, (A, B), detected_wall=start().now.wall))
@@ -87,6 +92,7 @@ def test_page_behind_an_accepted_redirect_becomes_required():
     assert respond(sim, only_https("200"), seconds=20) == HTTPS
 
 
+@pytest.mark.slow
 def test_maintenance_pages_do_not_add_up():
     sim = start()
     respond(sim, only_https("404"), seconds=100)
@@ -96,6 +102,7 @@ def test_maintenance_pages_do_not_add_up():
     assert sim.dns(WWW) == (A, B)
 
 
+@pytest.mark.slow
 def test_failure_pauses_the_wait_for_a_page():
     sim = start()
     respond(sim, only_https("404"))
@@ -111,6 +118,7 @@ def test_check_of_an_earlier_release_requires_a_page_after_a_day():
     assert respond(sim, only_https("200"), seconds=80, step_s=40) == HTTPS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("responses", "check"),
     [
@@ -140,6 +148,7 @@ def test_another_customers_website_on_port_443_is_not_checked(status):
     assert warnings(sim) == []
 
 
+@pytest.mark.slow
 def test_check_leaves_another_customers_website_once_http_serves_the_name():
     sim = start()
     assert respond(sim, (f"{OTHER_NAME}200", "502")).unverified == "any"
@@ -147,6 +156,7 @@ def test_check_leaves_another_customers_website_once_http_serves_the_name():
     assert respond(sim, (f"{OTHER_NAME}200", "200"), seconds=120) == HTTP
 
 
+@pytest.mark.slow
 def test_check_is_verified_once_all_certificates_are_trusted_and_then_for_good():
     sim = start()
     untrusted = only_https(f"{UNTRUSTED}200")
@@ -175,6 +185,7 @@ def usual_statuses_for_agents(sim):
     return {m.usual_statuses for m in sim.status.monitors.monitors if m.kind == "website"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stored", [None, StoredAutoCheck(HTTPS, (A, B))], ids=["new", "upgraded"])
 @pytest.mark.parametrize(("status", "usual"), [("200", ()), ("429", (429,))])
 def test_usual_429_is_stored_and_sent_to_the_agents(stored, status, usual):
@@ -193,6 +204,7 @@ def test_upgrade_waits_for_a_failed_standby_before_it_stores_the_usual_statuses(
     assert usual_statuses_for_agents(sim) == {(429,)}
 
 
+@pytest.mark.slow
 def test_learn_ignores_the_results_from_before_the_command():
     sim = start()
     for _ in range(2):
@@ -208,6 +220,7 @@ def test_learn_ignores_the_results_from_before_the_command():
         assert sim.status.loadbalancers[WWW].state == "healthy"
 
 
+@pytest.mark.slow
 def test_failure_on_one_name_does_not_review_the_other_weak_checks(monkeypatch):
     others = (auto_checked_balancer(B, name=f"n{i}.example.org") for i in range(5))
     sim = ControllerSim(settings(auto_checked_balancer(A), *others)).start()

@@ -91,6 +91,7 @@ def test_address_in_dns_that_fails_without_a_majority_may_affect_clients() -> No
     }
 
 
+@pytest.mark.slow
 def test_health_events_account_for_every_name_of_a_shared_server() -> None:
     lbs = (make_balancer(f"n{index:02}.example.org", IP_A) for index in range(21))
     sim = ControllerSim(settings(*lbs)).start()

@@ -42,6 +42,7 @@ def test_change_reason_names_a_force_up_when_it_is_set_and_cleared() -> None:
     )
 
 
+@pytest.mark.slow
 def test_recovery_after_a_cleared_override_is_not_attributed_to_the_override() -> None:
     sim = start_sim()
     assert sim.command("drain", IP_A).ok

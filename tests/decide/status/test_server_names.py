@@ -31,6 +31,7 @@ def payload_of(sim, kind):
     return build_payload(message, "a", 0.0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name_count", "failed", "start"),
     [
@@ -48,6 +49,7 @@ def test_outage_counts_machines_and_lists_their_failed_addresses(name_count, fai
     assert payload_of(sim, "outage")["server_names"] == dict.fromkeys(failed, "web2")
 
 
+@pytest.mark.slow
 def test_held_withdrawals_are_approved_by_name():
     (alert,) = alerts_of(named_servers(6, *WEB2, *MACHINES["web3"], max_withdraw=0.0), "outage")
     assert alert.next.endswith("dnslbctl approve --withdrawals web2 web3")
@@ -66,6 +68,7 @@ def test_pause_names_the_failed_machine_once():
     assert alerts_of(sim, "paused")[0].sentence.startswith(f"{LABEL} failed but is still in DNS")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("subject", "lb", "command"),
     [
@@ -83,6 +86,7 @@ def test_expiring_drain_is_shown_once_and_extended_with_its_own_reach(subject, l
     assert text.count("next: ") == text.count(command) == 1
 
 
+@pytest.mark.slow
 def test_preview_names_the_machine():
     status = named_servers().status
     commands = [Command("drain", ("web2",), "kim", "test")]

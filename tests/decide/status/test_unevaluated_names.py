@@ -28,6 +28,7 @@ def starting() -> ControllerSim:
     return sim
 
 
+@pytest.mark.slow
 def test_gate_stays_closed_until_every_name_has_a_view(starting: ControllerSim) -> None:
     assert starting.status.unevaluated_count == NAME_COUNT
     assert starting.status.gate == "DNS updates wait until every name has been evaluated"
@@ -40,6 +41,7 @@ def test_gate_stays_closed_until_every_name_has_a_view(starting: ControllerSim) 
     assert starting.status.gate is None
 
 
+@pytest.mark.slow
 def test_names_need_no_check_results_to_get_their_views() -> None:
     sim = many_names_sim().start()
     sim.wait(10)
@@ -56,6 +58,7 @@ def test_status_counts_the_names_as_unknown_and_unread(starting: ControllerSim) 
     assert "260 load balancers, 0 healthy" in summarize_status(starting.status)
 
 
+@pytest.mark.slow
 def test_client_that_ignores_the_new_field_also_reports_starting(starting: ControllerSim) -> None:
     message = status_message(INSTANCE_INFO, starting.status, SINGLETON_CLUSTER, starting.now)
     del message["names_awaiting_evaluation"]
@@ -82,6 +85,7 @@ async def test_metrics_count_the_names_as_unknown_and_omit_endpoint_totals(
     assert "\ndnslb_endpoints{" not in text
 
 
+@pytest.mark.slow
 def test_instance_is_ready_once_it_has_all_views_and_stays_ready_after_a_reload(
     starting: ControllerSim,
 ) -> None:

@@ -38,6 +38,7 @@ def alert_sentences(sim: ControllerSim, kind: str) -> list[str]:
     return [alert.sentence for alert in sim.status.attention if alert.kind == kind]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("endpoints", "check_text"),
     [
@@ -69,6 +70,7 @@ def test_unsupported_check_is_named_beside_healthy_addresses(tmp_path: Path) -> 
     )
 
 
+@pytest.mark.slow
 def test_minority_of_go_agents_is_not_given_as_the_cause_of_unknown_health(tmp_path: Path) -> None:
     sim = start_sim(tmp_path, PATH_CHECKS)
     run_go_agents(sim, "a1")

@@ -36,6 +36,7 @@ def restarted(old: ControllerSim, votes: dict[str, str]) -> ControllerSim:
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ipv6_vote", ["up", "down"])
 @pytest.mark.parametrize("restarts", [False, True])
 def test_unknown_ipv4_pages_after_a_minute(ipv6_vote: str, restarts: bool) -> None:
@@ -117,6 +118,7 @@ def test_ipv4_outage_continues_its_page_when_a_family_becomes_unknown(unknown_ad
     assert AlertKey("family-down", NAME) in problems_by_key(sim.status)[BLOCKED].continues
 
 
+@pytest.mark.slow
 def test_deadline_begins_when_an_ipv4_alternative_can_take_over() -> None:
     sim = healthy_sim(settings_of((*PRIMARY, OTHER_V4), up_after_s=40))
     sim.wait(40)

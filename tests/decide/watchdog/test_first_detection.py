@@ -45,6 +45,7 @@ def critical_alerts(sim):
     return [alert for alert in sim.status.attention if alert.severity == "critical"]
 
 
+@pytest.mark.slow
 def test_website_that_returns_403_over_http_raises_no_critical_alert():
     sim = first_start()
     for _ in range(90):
@@ -57,6 +58,7 @@ def test_website_that_returns_403_over_http_raises_no_critical_alert():
     assert sim.status.loadbalancers[WWW].state == "healthy"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("status", ["200", "403", "404"])
 def test_response_that_detection_will_accept_is_no_failure(status):
     # With infrequent checks, detection waits for 30 s if only some servers have HTTPS.
@@ -69,6 +71,7 @@ def test_response_that_detection_will_accept_is_no_failure(status):
     assert sim.status.loadbalancers[WWW].state == "healthy"
 
 
+@pytest.mark.slow
 def test_detection_without_results_pages_after_two_minutes():
     sim = first_start()
     report_without_https(sim, 118)
@@ -78,6 +81,7 @@ def test_detection_without_results_pages_after_two_minutes():
     assert (alert.kind, "are down" in alert.sentence) == ("failover-blocked", False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("http_vote", "http_reason", "deadline_s"),
     [(DOWN, Reason("status", status=502), 30), (UNKNOWN, Reason("not-checked", "a ban"), 60)],
@@ -90,6 +94,7 @@ def test_results_that_allow_no_detection_keep_their_deadline(http_vote, http_rea
     assert [alert.kind for alert in critical_alerts(sim)] == ["failover-blocked"]
 
 
+@pytest.mark.slow
 def test_detected_name_gets_no_extra_time_after_a_restart():
     old = first_start()
     for _ in range(3):

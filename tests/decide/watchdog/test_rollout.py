@@ -69,6 +69,7 @@ def test_name_whose_records_work_only_warns(votes: dict[str, str]):
     assert "the configurations of a2 and a3 do not have the check tcp://" in alert.sentence
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("addresses", "votes"),
     [
@@ -101,6 +102,7 @@ def test_down_vote_does_not_wait_for_three_checks(failed_address: str):
     assert critical_kinds(sim) == set()
 
 
+@pytest.mark.slow
 def test_down_vote_waits_for_three_checks_of_peers_that_have_the_check():
     sim = during_rollout(with_interval(settings_of(PRIMARY), 100))
     sim.new_hosts = ()

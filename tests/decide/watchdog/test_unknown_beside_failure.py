@@ -15,6 +15,8 @@ from tests.decide.dual_stack import (
     with_interval,
 )
 
+pytestmark = pytest.mark.slow
+
 IPV4_ONLY = (PRIMARY_V4, OTHER_V4)
 VOTES = {PRIMARY_V4: "down", OTHER_V4: "unknown"}
 

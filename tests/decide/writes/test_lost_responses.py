@@ -48,6 +48,7 @@ def test_change_is_reported_as_applied_only_after_a_read_confirms_it(was_applied
     assert sim.expected_rrsets_by_zone[ZONE][RRsetKey(WWW, "A")].plan_id == change.plan_id
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("applied_addresses", "expected_states"),
     [
@@ -74,6 +75,7 @@ def test_only_the_in_flight_writes_that_took_effect_are_reported_as_applied(
     assert change_states(sim) == expected_states
 
 
+@pytest.mark.slow
 def test_approval_is_consumed_by_a_write_whose_response_is_lost() -> None:
     """The same external edit, made again, needs another approval."""
     sim = published_sim(drift="hold")

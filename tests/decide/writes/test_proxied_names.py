@@ -63,6 +63,7 @@ def test_verification_ends_when_the_proxy_is_turned_on() -> None:
     assert sim.verified_names() == set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "last_proxied_names", [{WWW}, {API}, set()], ids=["always", "turned on", "off"]
 )

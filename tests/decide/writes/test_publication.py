@@ -112,6 +112,7 @@ def test_a_removed_rrset_is_expected_to_be_absent() -> None:
     assert latest_change(sim, API).state == "published"
 
 
+@pytest.mark.slow
 def test_verification_changes_nothing_that_is_written() -> None:
     sim = applied_sim()
     write_count = len(sim.applied_plans)
@@ -181,6 +182,7 @@ def restart(sim: ControllerSim, **options: object) -> ControllerSim:
     return ControllerSim(new_settings, records=sim.records, now=sim.now, state=sim.state).start()
 
 
+@pytest.mark.slow
 def test_unchanged_owned_records_are_verified_when_a_lease_begins() -> None:
     """A server that lagged before a restart still lags after it, and that must be reported."""
     sim = restart(applied_sim())

@@ -86,6 +86,7 @@ def start_sim(blockers_by_name: dict[str, Blocker], **options: object) -> Blocki
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dry_run", [False, True])
 def test_blocked_name_is_critical_before_any_failure(dry_run: bool) -> None:
     sim = start_sim({NAMES[3]: INCLUDE_BLOCKER}, dry_run=dry_run)
@@ -93,11 +94,13 @@ def test_blocked_name_is_critical_before_any_failure(dry_run: bool) -> None:
     assert sim.readiness_alerts() == [("critical", message, INCLUDE_BLOCKER.fix)]
 
 
+@pytest.mark.slow
 def test_names_with_one_cause_share_one_alert() -> None:
     ((_, message, _),) = start_sim(dict.fromkeys(NAMES, INCLUDE_BLOCKER)).readiness_alerts()
     assert message.startswith(f"{', '.join(NAMES[:3])} and 17 more cannot fail over")
 
 
+@pytest.mark.slow
 def test_number_of_alerts_for_a_zone_is_limited() -> None:
     alerts = start_sim({name: Blocker(f"{name} is odd") for name in NAMES}).readiness_alerts()
     assert len(alerts) == 11
@@ -107,6 +110,7 @@ def test_number_of_alerts_for_a_zone_is_limited() -> None:
     )
 
 
+@pytest.mark.slow
 def test_alert_resolves_with_the_next_reading() -> None:
     sim = start_sim({NAMES[3]: INCLUDE_BLOCKER})
     sim.blockers_by_name = {}
@@ -114,6 +118,7 @@ def test_alert_resolves_with_the_next_reading() -> None:
     assert sim.readiness_alerts() == []
 
 
+@pytest.mark.slow
 def test_alert_resolves_as_soon_as_the_name_has_failed_over() -> None:
     sim = start_sim({NAMES[3]: INCLUDE_BLOCKER})
     sim.blockers_by_name = {}
@@ -123,6 +128,7 @@ def test_alert_resolves_as_soon_as_the_name_has_failed_over() -> None:
     assert sim.readiness_alerts() == []
 
 
+@pytest.mark.slow
 def test_wrong_result_of_the_readiness_check_costs_only_one_more_read() -> None:
     sim = start_sim({NAMES[3]: INCLUDE_BLOCKER})
     sim.refuses_writes = False
@@ -135,6 +141,7 @@ def test_wrong_result_of_the_readiness_check_costs_only_one_more_read() -> None:
     assert sim.read_count == 2
 
 
+@pytest.mark.slow
 def test_alert_resolves_when_the_name_leaves_the_configuration() -> None:
     sim = start_sim({NAMES[0]: INCLUDE_BLOCKER})
     new_settings = replace(sim.settings, loadbalancers=sim.settings.loadbalancers[1:])
@@ -142,6 +149,7 @@ def test_alert_resolves_when_the_name_leaves_the_configuration() -> None:
     assert sim.readiness_alerts() == []
 
 
+@pytest.mark.slow
 def test_alert_ends_when_another_instance_leads() -> None:
     sim = start_sim({NAMES[0]: INCLUDE_BLOCKER})
     sim.feed(LeaseChanged(None))
@@ -149,6 +157,7 @@ def test_alert_ends_when_another_instance_leads() -> None:
     assert sim.readiness_alerts() == []
 
 
+@pytest.mark.slow
 def test_failed_readiness_check_is_retried_sooner_only_if_reads_are_cheap() -> None:
     cheap_sim = start_sim(
         {NAMES[0]: INCLUDE_BLOCKER}, capabilities=Capabilities(refused_s_max=10.0)
@@ -173,6 +182,7 @@ def test_blocked_names_do_not_delay_the_others(blocked_names: list[str]) -> None
     assert (len(sim.applied_plans), sim.write_attempts) == (1, 2)
 
 
+@pytest.mark.slow
 def test_blocked_name_with_unknown_write_outcomes_does_not_delay_a_later_failover() -> None:
     sim = start_sim({NAMES[0]: INCLUDE_BLOCKER})
     sim.failure = Failure("unknown", "no signed response")
@@ -183,6 +193,7 @@ def test_blocked_name_with_unknown_write_outcomes_does_not_delay_a_later_failove
     assert sim.names_not_failed_over() == NAMES[:1]
 
 
+@pytest.mark.slow
 def test_back_off_of_one_cause_does_not_delay_a_name_with_another() -> None:
     sim = start_sim({NAMES[0]: INCLUDE_BLOCKER, NAMES[1]: Blocker("its key is denied")})
     sim.vote_all({ip_pair(0)[0]: "down"})
@@ -206,6 +217,7 @@ def test_new_address_family_is_probed_at_once() -> None:
     assert read_request.configured_keys == {RRsetKey(NAMES[0], "AAAA")}
 
 
+@pytest.mark.slow
 def test_test_write_changes_no_address_and_waits_for_the_end_of_a_pause() -> None:
     sim = start_sim({})
     assert sim.command("pause").ok
@@ -220,6 +232,7 @@ def test_test_write_changes_no_address_and_waits_for_the_end_of_a_pause() -> Non
     assert sim.status.changes == ()
 
 
+@pytest.mark.slow
 def test_names_with_the_same_blocker_share_one_back_off() -> None:
     sim = start_sim(dict.fromkeys(NAMES, INCLUDE_BLOCKER))
     sim.fail_one_endpoint_of_each()
@@ -227,6 +240,7 @@ def test_names_with_the_same_blocker_share_one_back_off() -> None:
     assert 3 <= sim.write_attempts <= 5
 
 
+@pytest.mark.slow
 def test_withdrawals_go_out_as_soon_as_the_blocker_is_gone() -> None:
     sim = start_sim(dict.fromkeys(NAMES, INCLUDE_BLOCKER))
     sim.fail_one_endpoint_of_each()
@@ -237,6 +251,7 @@ def test_withdrawals_go_out_as_soon_as_the_blocker_is_gone() -> None:
     assert sim.names_not_failed_over() == []
 
 
+@pytest.mark.slow
 def test_outdated_blocker_does_not_prevent_a_failover() -> None:
     sim = start_sim(dict.fromkeys(NAMES, INCLUDE_BLOCKER))
     sim.refuses_writes = False
@@ -246,6 +261,7 @@ def test_outdated_blocker_does_not_prevent_a_failover() -> None:
     assert sim.write_attempts == 2
 
 
+@pytest.mark.slow
 def test_repair_that_waits_for_the_budget_does_not_delay_a_withdrawal() -> None:
     limits = CallLimits((RateLimit(20, 3600.0, writes_only=True),))
     sim = start_sim({NAMES[1]: INCLUDE_BLOCKER}, capabilities=Capabilities(call_limits=limits))
@@ -315,6 +331,7 @@ def test_provider_specific_alias_is_reported_once_and_not_called_a_cname() -> No
     assert "CNAME" not in str(alert)
 
 
+@pytest.mark.slow
 def test_why_gives_the_current_zone_error_before_an_earlier_blocker() -> None:
     sim = start_sim({NAMES[3]: INCLUDE_BLOCKER})
     zone = replace(sim.status.zones["example.org"], error="the server is down")
@@ -339,6 +356,7 @@ def test_single_instance_logs_whether_it_updates_dns(
     assert [text for kind, text in sim.log if kind == "lease"] == [expected_message]
 
 
+@pytest.mark.slow
 def test_refused_write_of_a_blocked_name_is_grouped_under_its_readiness_alert() -> None:
     sim = start_sim({NAMES[3]: INCLUDE_BLOCKER})
     sim.vote_all({ip_pair(3)[0]: "down"})
@@ -349,6 +367,7 @@ def test_refused_write_of_a_blocked_name_is_grouped_under_its_readiness_alert() 
     assert alert.next.startswith("fix the cause, then run dnslbctl sync")
 
 
+@pytest.mark.slow
 def test_zone_error_has_the_next_step_that_came_with_the_refusal() -> None:
     sim = start_sim({})
     sim.refuse_writes(AdvisedFailure("refused", "it is taken", next_step="stop the other"))

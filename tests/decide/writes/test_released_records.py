@@ -39,6 +39,7 @@ def owned_types(sim):
     return sorted(key.rtype for key in sim.state.owned if key.name == WWW)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("noticed", ["before its return", "after its return", "after a restart"])
 @pytest.mark.parametrize("address", [IP_A, IP_B])
 def test_returning_name_does_not_overwrite_the_edit(noticed, address):

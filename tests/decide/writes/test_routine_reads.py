@@ -25,6 +25,7 @@ def sim_after_failures(count: int, *, up_s: float = 30) -> ControllerSim:
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("failure_count", "up_s"), [(1, 30), (2, FLAP_WINDOW_S), (2, 30)])
 def test_unchanged_read_neither_evaluates_nor_scans_a_name_that_has_failed_over(
     failure_count: int, up_s: float, monkeypatch: pytest.MonkeyPatch
@@ -46,6 +47,7 @@ def test_unchanged_read_neither_evaluates_nor_scans_a_name_that_has_failed_over(
     assert not scanned_names
 
 
+@pytest.mark.slow
 def test_read_that_finds_the_failed_address_again_starts_its_deadline() -> None:
     sim = sim_after_failures(1)
     sim.wait(60)
@@ -55,6 +57,7 @@ def test_read_that_finds_the_failed_address_again_starts_its_deadline() -> None:
     assert "failover-blocked" in sim.alert_kinds()
 
 
+@pytest.mark.slow
 def test_flap_count_still_decays_while_the_address_stays_down() -> None:
     sim = sim_after_failures(2)
     assert sim.status.loadbalancers[NAME].flapping == ((A, 1),)

@@ -41,6 +41,7 @@ def test_failing_writes_back_off_even_if_reads_succeed(failure_kind: str) -> Non
     assert "zone-error" not in sim.alert_kinds()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure_kind", ["conflict", "temporary", "unknown", "refused"])
 @pytest.mark.parametrize("fails_late", [False, True])
 def test_write_failure_alert_resolves_when_another_instance_leads(
@@ -59,6 +60,7 @@ def test_write_failure_alert_resolves_when_another_instance_leads(
     assert sim.status.zones["example.org"].error is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("real_count", "severity"), [(0, "warning"), (1, "critical")])
 def test_writes_that_dnslb_cancelled_are_no_critical_error_of_the_zone(
     real_count: int, severity: str
@@ -74,6 +76,7 @@ def test_writes_that_dnslb_cancelled_are_no_critical_error_of_the_zone(
     assert severity_by_kind["failover-blocked"] == "critical"
 
 
+@pytest.mark.slow
 def test_cancelled_writes_do_not_hide_the_refusal_of_another_name() -> None:
     balancers = make_balancer(WWW, IP_A, IP_B), make_balancer("api.example.org", IP_B, IP_C)
     sim = ControllerSim(settings(*balancers)).start()
@@ -90,6 +93,7 @@ def test_cancelled_writes_do_not_hide_the_refusal_of_another_name() -> None:
         assert alert.severity == "critical"
 
 
+@pytest.mark.slow
 def test_time_of_cancelled_writes_does_not_count_against_the_provider() -> None:
     sim = published_sim(IP_A, IP_B)
     sim.refuse_writes(CANCELLED)
@@ -111,6 +115,7 @@ def test_first_write_conflict_is_retried_immediately() -> None:
     assert "zone-error" not in sim.alert_kinds()
 
 
+@pytest.mark.slow
 def test_reload_retries_a_failed_write_immediately() -> None:
     """The reload may have fixed the cause, such as a password or a policy."""
     sim = published_sim(IP_A, IP_B)
@@ -207,6 +212,7 @@ def test_obsolete_queued_plan_is_cancelled() -> None:
     assert sim.alert_kinds() == []
 
 
+@pytest.mark.slow
 def test_stale_zone_data_is_not_used_for_writes_while_the_zone_is_unreadable() -> None:
     sim = published_sim(IP_A, IP_B)
     sim.refuse_reads("503")

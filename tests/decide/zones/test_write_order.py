@@ -99,6 +99,7 @@ def app_lbs(count: int, *addresses: str) -> list[LoadBalancer]:
 # ------------------------------------------------------------------------------------- the order
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["failure", "drain"])
 def test_failover_with_its_replacement_is_sent_ahead_of_new_names(cause: str) -> None:
     www_lb = make_balancer(WWW, IP_A, make_endpoint(f"tcp://{IP_B}:80", priority=1))
@@ -219,6 +220,7 @@ def test_overdue_changes_that_are_refused_fail_a_failover_only_once() -> None:
     assert sim.dns(WWW) == (IP_B,)
 
 
+@pytest.mark.slow
 def test_rrset_is_deleted_although_the_set_of_its_names_other_rrset_fails() -> None:
     sim = running_sim(make_balancer(WWW, IP_A, IPV6))
     sim.denylist, sim.failure = [IP_C], SET_COMMAND_FAILURE
@@ -277,6 +279,7 @@ def test_failing_names_delay_no_change_of_another_name(failure: Failure, elapsed
     assert "zone-error" in sim.alert_kinds() or failure is SERVFAIL
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("failure", "limit_s"), [(SET_COMMAND_FAILURE, 1), (REFUSAL, 240)], ids=["exec", "atomic batch"]
 )
@@ -288,6 +291,7 @@ def test_accepted_name_is_found_among_twenty_refused_ones(failure: Failure, limi
     assert sim.dns(lbs[20].name) == (IP_C,)
 
 
+@pytest.mark.slow
 def test_name_with_a_lasting_server_error_is_separated_from_its_batch() -> None:
     sim = running_sim(*app_lbs(4, IP_A, IP_B))
     sim.denylist, sim.failure = ["app000.example.org"], SERVFAIL
@@ -301,6 +305,7 @@ def test_name_with_a_lasting_server_error_is_separated_from_its_batch() -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("priority", [0, 1], ids=["new address", "standby"])
 def test_address_with_a_lasting_server_error_is_left_out_of_a_failover(priority: int) -> None:
     other_endpoint = make_endpoint(f"tcp://{IP_D}:80", priority=priority)
@@ -328,6 +333,7 @@ def test_failed_set_stays_an_unknown_outcome_and_is_reported_for_its_name_only()
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "failure", [REFUSAL, SET_COMMAND_FAILURE], ids=lambda failure: failure.kind
 )
@@ -365,6 +371,7 @@ def test_retries_do_not_grow_with_the_number_of_failing_names(failure: Failure) 
     assert "zone-error" not in sim.alert_kinds()
 
 
+@pytest.mark.slow
 def test_new_failover_waits_while_the_zone_cannot_be_read() -> None:
     sim = running_sim(make_balancer(WWW, IP_A, IP_B), make_balancer("api.example.org", IP_C, IP_D))
     sim.refuse_writes(SERVFAIL)

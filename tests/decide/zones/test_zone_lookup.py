@@ -60,6 +60,7 @@ def test_fast_zone_lookups_cause_one_zone_read() -> None:
     assert all(sim.dns(name) for name in sim.pending_names)
 
 
+@pytest.mark.slow
 def test_slow_zone_lookups_cause_at_most_one_zone_read_per_second() -> None:
     sim = slow_lookup_sim()
     reads = zone_reads(sim.finish_lookups(0.02))
@@ -170,6 +171,7 @@ def test_a_zone_that_could_not_be_read_is_tried_at_once_when_it_changes() -> Non
     assert "zone-error" not in sim.alert_kinds()
 
 
+@pytest.mark.slow
 def test_refused_change_is_retried_at_once_when_the_zone_changes_externally() -> None:
     """It was frozen, edited and thawed."""
     sim = published_sim()
@@ -183,6 +185,7 @@ def test_refused_change_is_retried_at_once_when_the_zone_changes_externally() ->
     assert sim.dns("www.example.org") == ("192.0.2.2",)
 
 
+@pytest.mark.slow
 def test_zone_read_back_off_ends_once_another_zone_reaches_the_server() -> None:
     zone_a, zone_b = "a.example", "b.example"
     lbs = [make_balancer(f"www.{zone}", "192.0.2.1") for zone in (zone_a, zone_b)]

@@ -64,6 +64,7 @@ def assert_failover_works(sim: ZoneMoveSim) -> None:
     assert set(sim.status.zones) == set(sim.zones)
 
 
+@pytest.mark.slow
 def test_subdomain_that_became_its_own_zone_is_detected() -> None:
     sim = zone_move_sim(ORG)
     sim.set_zones(ORG, SUB)
@@ -138,6 +139,7 @@ def test_a_name_that_cannot_be_published_is_not_healthy(
     assert lb_view.sentence == f"not updated, because {reason}"
 
 
+@pytest.mark.slow
 def test_temporarily_shadowed_names_fail_over_without_tripping_the_guard() -> None:
     """An endpoint of all names failed meanwhile.
 
@@ -165,6 +167,7 @@ def test_temporarily_shadowed_names_fail_over_without_tripping_the_guard() -> No
     assert not sim.held_ids()
 
 
+@pytest.mark.slow
 def test_child_zone_merged_into_its_parent_is_detected() -> None:
     sim = zone_move_sim(ORG, SUB)
     sim.set_zones(ORG)
@@ -172,6 +175,7 @@ def test_child_zone_merged_into_its_parent_is_detected() -> None:
     assert_failover_works(sim)
 
 
+@pytest.mark.slow
 def test_names_recover_when_a_missing_zone_reappears() -> None:
     """While no server has the zone, its names stay assigned to it, and no other zone is touched."""
     sim = zone_move_sim(ORG, SUB)
@@ -212,6 +216,7 @@ def test_names_in_a_zone_that_is_gone_do_not_count_as_served() -> None:
     assert sim.dns("www.example.net") == ("192.0.2.2",)
 
 
+@pytest.mark.slow
 def test_startup_with_a_stale_stored_zone_finds_the_new_zone() -> None:
     old_sim = zone_move_sim(ORG)
     old_sim.set_zones(ORG, SUB)
@@ -222,6 +227,7 @@ def test_startup_with_a_stale_stored_zone_finds_the_new_zone() -> None:
     assert_failover_works(sim)
 
 
+@pytest.mark.slow
 def test_existing_record_in_the_new_zone_is_unmanaged() -> None:
     """It is neither drift to repair nor a record that we own."""
     sim = zone_move_sim(ORG)

@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
@@ -24,6 +26,7 @@ def urgent_alerts(sim: ControllerSim) -> set[tuple[str, str, str]]:
     return {(a.severity, a.kind, a.subject) for a in sim.status.attention if a.severity != "info"}
 
 
+@pytest.mark.slow
 def test_outage_is_a_warning_that_quotes_the_failed_check() -> None:
     sim = healthy_sim(staging(A, B))
     fail_endpoints(sim, A, B)
@@ -34,6 +37,7 @@ def test_outage_is_a_warning_that_quotes_the_failed_check() -> None:
     assert f". Last check of {A}: " in alert.sentence
 
 
+@pytest.mark.slow
 def test_loss_of_ipv4_is_a_warning() -> None:
     controller = NotifyingController(staging(A, A6))
     fail_endpoints(controller.sim, A)
@@ -42,6 +46,7 @@ def test_loss_of_ipv4_is_a_warning() -> None:
     assert {incident.severity for incident in controller.log.incidents} == {"warning"}
 
 
+@pytest.mark.slow
 def test_repeated_outages_are_a_warning() -> None:
     controller = NotifyingController(staging(A))
     for _ in range(4):
@@ -56,6 +61,7 @@ def test_repeated_outages_are_a_warning() -> None:
     }
 
 
+@pytest.mark.slow
 def test_other_name_on_the_same_servers_gets_a_page_about_itself_alone() -> None:
     controller = NotifyingController(staging(A, B), make_balancer(WWW, A, B))
     fail_endpoints(controller.sim, A, B)
@@ -77,6 +83,7 @@ def test_capped_name_counts_in_no_site_total() -> None:
     assert ("warning", "site-down", "fra") in urgent_alerts(sim)
 
 
+@pytest.mark.slow
 def test_blocked_failover_still_pages() -> None:
     controller = NotifyingController(staging(A, B))
     controller.sim.vote_all("unknown")

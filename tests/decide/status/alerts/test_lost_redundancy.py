@@ -22,6 +22,7 @@ def severity_after(sim: ControllerSim, *failed: str) -> str:
     return severity
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("priorities", "failed", "severity"),
     [
@@ -93,6 +94,7 @@ def state_and_warnings(sim: ControllerSim) -> tuple[str, set[str]]:
     return sim.status.loadbalancers[NAME].state, kinds & {"degraded"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hosts", [(A, B), (A, B, C), (A, B, B6)])
 @pytest.mark.parametrize("error", ["connection refused", "timed out after 1 s"])
 def test_loss_of_the_last_replica_is_a_warning_until_it_responds_again(hosts, error):

@@ -27,6 +27,7 @@ WITHDRAWN_TEXT = "the failed addresses were withdrawn from DNS"
 LISTED_NAMES = "lb0.example.org, lb1.example.org, lb2.example.org"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("policy", "down_count", "message"),
     [
@@ -73,6 +74,7 @@ def test_outage_alert_states_what_failed_and_the_effect_on_dns(
     assert sim.status.attention == ()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("warn_below", "severities"),
     [
@@ -129,6 +131,7 @@ def test_outage_alert_names_the_published_fallback_address() -> None:
     )
 
 
+@pytest.mark.slow
 def test_title_of_a_hold_names_only_held_names_and_no_outage() -> None:
     sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(7) for j in range(3)])
@@ -142,6 +145,7 @@ def test_title_of_a_hold_names_only_held_names_and_no_outage() -> None:
     assert label_of(with_shown_subject(outage_alert, sim.status)) == "outage (lb0.example.org)"
 
 
+@pytest.mark.slow
 def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(10) for j in range(3)][:26])
@@ -166,6 +170,7 @@ def test_mass_failure_raises_one_alert_with_one_approve_command() -> None:
     assert outage_alerts(sim)[0].severity == "warning"  # More than half are still down.
 
 
+@pytest.mark.slow
 def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
     sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(3) for j in range(4)])
@@ -179,6 +184,7 @@ def test_outage_alert_lists_names_with_no_healthy_endpoint() -> None:
     assert ", lb2.example.org and 1 other name are down; the failed " in outage_details(sim)[0]
 
 
+@pytest.mark.slow
 def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
     sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.0.{j}" for j in range(4)], "192.0.1.1")
@@ -198,6 +204,7 @@ def test_outage_alert_mentions_a_single_down_name_in_its_first_clause() -> None:
     ]
 
 
+@pytest.mark.slow
 def test_outage_of_a_few_names_has_one_sentence_for_each() -> None:
     sim = sim_with_many_lbs()
     fail_endpoints(sim, "192.0.0.1", "192.0.1.1", "192.0.1.2")
@@ -217,6 +224,7 @@ def test_outage_of_a_few_names_starts_with_the_one_that_needs_approval() -> None
     assert message.startswith(f"In {WWW}, 3 of 4 endpoints failed; 1 withdrawal is held")
 
 
+@pytest.mark.slow
 def test_outage_of_one_address_in_many_names_lists_only_three() -> None:
     sim = healthy_sim(
         *(make_balancer(f"lb{i}.example.org", "192.0.2.1", "192.0.2.2") for i in range(10))
@@ -273,6 +281,7 @@ def test_outage_of_one_address_lists_the_names_for_each_dns_status() -> None:
     assert alert.facts.names == (WWW, API)
 
 
+@pytest.mark.slow
 def test_outage_that_takes_a_name_down_includes_its_earlier_failures() -> None:
     sim = healthy_sim(
         make_balancer(WWW, "192.0.2.1", "192.0.2.2"), make_balancer(API, "192.0.2.1", "192.0.2.3")
@@ -311,6 +320,7 @@ def test_earlier_outage_stays_separate_if_it_affects_another_name() -> None:
     assert "down" not in earlier_alert.sentence
 
 
+@pytest.mark.slow
 def test_outage_alert_keeps_its_subject_as_endpoints_fail_and_recover() -> None:
     sim = sim_with_many_lbs()
     for i in range(5):
@@ -325,6 +335,7 @@ def test_outage_alert_keeps_its_subject_as_endpoints_fail_and_recover() -> None:
     assert later_alert[:4] == alert[:4]
 
 
+@pytest.mark.slow
 def test_outage_of_one_name_states_how_long_the_failures_took() -> None:
     sim = sim_with_many_lbs(endpoints_per_name=10)
     for i in range(5):
@@ -335,6 +346,7 @@ def test_outage_of_one_name_states_how_long_the_failures_took() -> None:
     )
 
 
+@pytest.mark.slow
 def test_failure_after_the_grouping_window_is_a_separate_outage() -> None:
     sim = sim_with_many_lbs()
     fail_endpoints(sim, "192.0.0.1")
@@ -351,6 +363,7 @@ def test_failure_after_the_grouping_window_is_a_separate_outage() -> None:
     }
 
 
+@pytest.mark.slow
 def test_continuous_failures_start_a_new_outage_after_the_maximum_duration() -> None:
     sim = sim_with_many_lbs()
     for i in range(20):
@@ -359,6 +372,7 @@ def test_continuous_failures_start_a_new_outage_after_the_maximum_duration() -> 
     assert len(outage_alerts(sim)) == 2
 
 
+@pytest.mark.slow
 def test_outages_are_unchanged_after_agents_briefly_stop_reporting() -> None:
     sim = sim_with_many_lbs()
     fail_endpoints(sim, "192.0.1.1")
@@ -412,6 +426,7 @@ def test_outage_alert_names_the_shared_server_or_site() -> None:
     }
 
 
+@pytest.mark.slow
 def test_two_outages_started_by_one_address_have_distinct_subjects() -> None:
     """The address recovers in one name, but not in the other."""
     sim = healthy_sim(

@@ -11,6 +11,8 @@ from tests.decide.overrides import harness
 from tests.decide.shared_servers import FIRST, SECOND, SERVERS, THIRD, shared_servers_sim
 from tests.decide.websites import WEB1, WEB2, WEB3, healthy_websites
 
+pytestmark = pytest.mark.slow
+
 
 def outages(sim: ControllerSim) -> list[StatusAlert]:
     return [alert for alert in sim.status.attention if alert.kind == "outage"]

@@ -67,6 +67,7 @@ def test_server_that_is_drained_and_stopped_during_a_pause_is_reported():
     assert pause_alert(sim).facts.failed == (B,)
 
 
+@pytest.mark.slow
 def test_warning_returns_after_a_restart():
     sim = paused_sim()
     fail_endpoints(sim, B)

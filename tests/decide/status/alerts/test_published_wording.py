@@ -2,6 +2,8 @@
 
 from dataclasses import replace
 
+import pytest
+
 from dnslb.decide.events_and_actions import SettingsChanged
 from dnslb.decide.status.alerts.balancers import published_suffix
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
@@ -20,6 +22,7 @@ def test_unread_records_are_not_reported_as_missing() -> None:
     assert "no record of its own" in published_suffix(replace(lb_view, published=()))
 
 
+@pytest.mark.slow
 def test_restore_is_reported_as_partial_while_a_foreign_address_awaits_approval() -> None:
     sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(1, 10) for j in range(3)])
@@ -31,6 +34,7 @@ def test_restore_is_reported_as_partial_while_a_foreign_address_awaits_approval(
     assert alert.sentence.endswith("does not remove 198.51.100.1 without approval")
 
 
+@pytest.mark.slow
 def test_outage_alert_reports_rejected_withdrawals() -> None:
     sim = sim_with_many_lbs()
     fail_endpoints(sim, *[f"192.0.{i}.{j}" for i in range(10) for j in range(3)][:26])

@@ -13,6 +13,8 @@ from tests.decide.interruptions import (
 )
 from tests.decide.status.alerts.outage_setup import outage_texts
 
+pytestmark = pytest.mark.slow
+
 UNCERTAIN_TEXT = f"{A} in {WWW} failed and may be in DNS, because a write is not confirmed"
 
 

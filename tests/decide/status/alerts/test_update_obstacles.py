@@ -79,6 +79,7 @@ def test_obstacle_is_named_during_and_after_the_grace_period(obstruct, reason):
         assert_reason(sim, f", because {reason}")
 
 
+@pytest.mark.slow
 def test_grace_period_is_named_again_when_the_pause_ends():
     sim = sim_in_total_outage()
     pause(sim)
@@ -88,6 +89,7 @@ def test_grace_period_is_named_again_when_the_pause_ends():
     assert_reason(sim, GRACE_TEXT)
 
 
+@pytest.mark.slow
 def test_grace_period_is_not_named_while_the_recovered_address_is_missing_from_dns():
     sim = healthy_sim(make_balancer(WWW, A, B))
     fail_endpoints(sim, A)
@@ -101,6 +103,7 @@ def test_grace_period_is_not_named_while_the_recovered_address_is_missing_from_d
     assert_reason(sim, "")
 
 
+@pytest.mark.slow
 def test_each_name_gets_its_own_reason():
     sim = sim_in_total_outage(make_balancer(WWW, A, B), make_balancer(API, A, B))
     pause(sim)
@@ -111,6 +114,7 @@ def test_each_name_gets_its_own_reason():
     assert f"In {WWW}, {B} failed but is still in DNS, because DNS updates are paused" in text
 
 
+@pytest.mark.slow
 def test_pause_is_not_blamed_for_a_last_resort():
     sim = sim_in_total_outage()
     pause(sim)
