@@ -15,6 +15,7 @@ import pytest
 
 from dnslb.decide.guard.total_outages import OutageTracker, _Recovery
 from dnslb.decide.health.removed_addresses import RemovedAddressTracker
+from dnslb.decide.health.votes import VoteDetails
 from dnslb.decide.selection.balancer import Balancer
 from dnslb.decide.selection.context import EvaluationContext
 from dnslb.decide.selection.fallback_hold import FallbackTimer
@@ -24,6 +25,8 @@ from dnslb.decide.selection.overrides import find_overrides
 from dnslb.decide.selection.result import DesiredAddresses
 from dnslb.decide.zones.registry import UnservedReason
 from dnslb.model.balancers.loadbalancer import AutoCheckSet, EndpointSource, Policy
+from dnslb.model.balancers.monitor_list import MonitorList
+from dnslb.model.checks.check_failure_reason import Reason
 from dnslb.model.current_time import Now
 from dnslb.model.state.stored_failures import StoredFailure, StoredTimer
 from dnslb.model.windows import Window
@@ -89,7 +92,8 @@ def original() -> Subject:
 
 def copy_of_subject() -> Subject:
     subject = original()
-    unchanged = (subject.balancer.lazy_view, subject.balancer.shape, subject.context.votes)
+    monitors = subject.context.votes.details.monitors
+    unchanged = (subject.balancer.lazy_view, subject.balancer.shape, monitors)
     return deepcopy(subject, {id(value): value for value in unchanged})
 
 
@@ -244,6 +248,26 @@ CLASSES: dict[str, tuple[Callable[[Subject], object], dict[str, object]]] = {
             **unkeyed(PASS, "reads_zones now started_mono first_response_mono_by_host"),
         },
     ),
+    "tally": (
+        lambda s: s.context.votes,
+        {
+            **dict.fromkeys(("states", "ups", "downs"), bytes(3)),
+            "details": PARTS,
+            "agent_count": PASS,
+            "without_presumptions": OWN,
+        },
+    ),
+    "report": (
+        lambda s: s.context.votes.details.ballots[0][1],
+        {
+            "votes": bytes(3),
+            "reasons": {0: Reason("timeout")},
+            "monitors": MonitorList(),
+            **unkeyed(PASS, "agent arrived_mono arrived_wall complete age_s sent_wall stored via"),
+            "is_cut_off": PASS,
+            **unkeyed(OWN, "cert_expiries origins https_redirects pass_ages_s error_counts"),
+        },
+    ),
     "clock": (
         lambda s: s.context.failures[A],
         {
@@ -371,6 +395,17 @@ def test_recovery_from_a_total_outage_is_in_the_key(name: str) -> None:
     memory = outages.memory(NAME)
     setattr(outages._recoveries_by_lb[NAME], name, LATER)
     assert outages.memory(NAME) != memory
+
+
+@pytest.mark.parametrize("name", sorted({*VoteDetails._fields} - {"monitors"}))
+def test_details_of_the_votes_are_in_the_key(name: str) -> None:
+    subject = copy_of_subject()
+    key, votes = subject.key(), subject.context.votes
+    ((_, report),) = votes.details.ballots
+    other_values = {"ballots": ((bytes(3), report),), "electorates": {0: frozenset({"a2"})}}
+    details = votes.details._replace(**{name: other_values[name]})
+    subject.context.votes = replace(votes, details=details)
+    assert subject.key() != key
 
 
 def test_leaving_a_group_copies_every_mutable_part() -> None:
