@@ -11,7 +11,7 @@
     │       └── InstanceStopping    this instance is stopping
     ├── HistoryUnavailable          permanent: no history for the requested time
     ├── LocalError                  temporary: local disk, sockets or permissions
-    │   └── StoreError              a change of state was not persisted
+    │   └── StoreError              the state cannot be loaded or persisted
     │       ├── StoreUncertain      it may have been persisted
     │       └── StoreImmutable      the ConfigMap cannot be updated
     ├── SourceError                 temporary: a health source returned no usable data
@@ -139,19 +139,11 @@ class LocalError(DnslbError):
 
 
 class StoreError(LocalError):
-    """The state store could not persist a change, so the change has not taken effect."""
+    """The state store is unusable, or could not persist a change, which thus has no effect."""
 
 
 class StoreUncertain(StoreError):
     """The state store does not know if a change was persisted; it may still take effect."""
-
-
-class LogNotWritable(StoreError):
-    """A Raft member's disk has refused a write. ``reason`` is the cause, without any advice."""
-
-    def __init__(self, message: str, reason: str = "") -> None:
-        super().__init__(message)
-        self.reason = reason or message
 
 
 class StoreImmutable(StoreError):

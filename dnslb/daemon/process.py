@@ -2,8 +2,8 @@
 
 SIGHUP reloads the configuration. SIGTERM or SIGINT stops the daemon within five seconds, and a
 second such signal exits immediately. A normal shutdown exits with 0, unless something hangs. A
-startup error is logged as one line and exits with 1, except for a Raft log that cannot be written
-(`dnslb.daemon.unwritable_log`).
+startup error is logged as one line and exits with 1, except for a storage error that can be paged
+(`dnslb.daemon.failed_start`).
 """
 
 import contextlib
@@ -14,27 +14,35 @@ import signal
 import threading
 import time
 from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
 from functools import partial
 from types import FrameType
 
 import trio
 
 from dnslb.config.config import Config, HealthdConfig, RaftConfig
+from dnslb.daemon.alerters.crash_loop import PROBATION_S
+from dnslb.daemon.failed_start import FailedStartIncident
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.memory import MemoryReclaimer
 from dnslb.daemon.reload import Reloader, supervisor_status
 from dnslb.daemon.rollout.service import ReloadService
-from dnslb.errors import DnslbError, LocalError, LogNotWritable, leaf_exceptions
+from dnslb.errors import DnslbError, LocalError, StoreError, leaf_exceptions
 from dnslb.net.system.fd_limit_and_malloc import configure_malloc, raise_descriptor_limit, trim_heap
 from dnslb.net.system.file_io_timeouts import BackgroundCall
 from dnslb.net.system.log_queue import drain_stderr
 from dnslb.net.system.sdnotify import SystemdNotifier
-lazy from dnslb.daemon.unwritable_log import UnwritableLogWait, resolve_earlier_page
 
 log = logging.getLogger(__name__)
 
 EXIT_TIMEOUT_S = 4.8
 FINAL_LOG_TIMEOUT_S = 0.1
+START_S = PROBATION_S
+"""How long an instance must run until its start is complete.
+
+A Raft member is ready before the writes of its first election. A later storage error ends the
+process, and `CrashLoopDetector` pages if that repeats.
+"""
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 
 ConfigLoader = Callable[[], Config]
@@ -93,7 +101,6 @@ def _fatal_message(error: BaseException, config: Config) -> str:
 
 async def _main(config: Config, load_config: ConfigLoader) -> None:
     notifier = SystemdNotifier.from_environment()
-    reloads = ReloadService(load_config, notifier)
     # Install signal handlers first, so that a signal during startup is not lost.
     with (
         trio.open_signal_receiver(*STOP_SIGNALS) as stop_signals,
@@ -103,48 +110,89 @@ async def _main(config: Config, load_config: ConfigLoader) -> None:
         # The entry point blocked it. Unblock it now, or child processes would inherit the mask.
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGHUP})
         async with trio.open_nursery() as nursery:
-            instance = await _build_instance(config, reloads, notifier, stop_signals, nursery)
-            if instance is None:
-                log.info("stopped")
-                nursery.cancel_scope.cancel()
-                return
-            nursery.start_soon(_stop_on_signal, stop_signals, instance, notifier)
-            nursery.start_soon(_reload_on_sighup, sighups, instance, reloads.reloader)
-            nursery.start_soon(reloads.run, instance)
-            nursery.start_soon(notifier.run, partial(supervisor_status, instance))
-            nursery.start_soon(_announce_ready, instance, notifier)
-            nursery.start_soon(_reclaim_memory, instance)
-            await instance.run()
+            incident = FailedStartIncident(config, nursery)
+            runner = _InstanceRunner(config, load_config, notifier, stop_signals, sighups, incident)
+            try:
+                await runner.run()
+            finally:
+                await incident.aclose()
             log.info("stopped")
             nursery.cancel_scope.cancel()
 
 
-async def _build_instance(
-    config: Config,
-    reloads: ReloadService,
-    notifier: SystemdNotifier,
-    stop_signals: Signals,
-    nursery: trio.Nursery,
-) -> Instance | None:
-    """Build the instance. Return None if it is stopped while it waits for a writable Raft log."""
-    build = partial(Instance, config, reloads=reloads)
-    try:
-        instance = build()
-    except LogNotWritable as error:
-        if config.dry_run:
-            raise
-        wait = UnwritableLogWait(config, error, notifier)
-    else:
-        if config.raft is not None and not config.dry_run:
-            resolve_earlier_page(config, nursery)
-        return instance
-    return await wait.run(build, stop_signals, nursery)
+@dataclass(eq=False, repr=False)
+class _InstanceRunner:
+    """Runs the instance, and starts another whenever a storage error stops a start."""
+
+    _config: Config
+    _load_config: ConfigLoader
+    _notifier: SystemdNotifier
+    _stop_signals: Signals
+    _sighups: Signals
+    _incident: FailedStartIncident
+    _is_starting: bool = True
+    _is_retry: bool = False
+
+    async def run(self) -> None:
+        """Return after a stop signal. Raises `DnslbError`, possibly in an exception group."""
+        while True:
+            try:
+                await self._run_instance()
+            except (StoreError, ExceptionGroup) as error:
+                store_error = _sole_store_error(error)
+                if store_error is None or not (self._is_starting and self._incident.has_receiver):
+                    raise
+                self._incident.report(store_error)
+            else:
+                return
+            if not await self._incident.wait_for_retry(self._notifier, self._stop_signals):
+                return
+            self._is_retry = True
+
+    async def _run_instance(self) -> None:
+        notifier = self._notifier
+        reloads = ReloadService(self._load_config, notifier)
+        instance = Instance(self._config, reloads=reloads)
+        # An instance that cannot store what it has sent would send it again in every attempt.
+        instance.parts.alerting.notifier.may_deliver = not self._is_retry
+        try:
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(_stop_on_signal, self._stop_signals, instance, notifier)
+                nursery.start_soon(_reload_on_sighup, self._sighups, instance, reloads.reloader)
+                nursery.start_soon(reloads.run, instance)
+                nursery.start_soon(notifier.run, partial(supervisor_status, instance))
+                nursery.start_soon(_announce_ready, instance, notifier, self._is_retry)
+                nursery.start_soon(_reclaim_memory, instance)
+                nursery.start_soon(self._complete_start, instance)
+                await instance.run(is_retry=self._is_retry)
+                nursery.cancel_scope.cancel()
+        finally:
+            self._config = instance.latest_config
+            if instance.parts.lifecycle.stop_requested.is_set():
+                self._is_starting = False
+
+    async def _complete_start(self, instance: Instance) -> None:
+        await instance.ready.wait()
+        await trio.sleep(START_S)
+        self._is_starting = False
+        instance.parts.alerting.notifier.may_deliver = True
+        self._incident.resolve()
 
 
-async def _announce_ready(instance: Instance, notifier: SystemdNotifier) -> None:
+def _sole_store_error(error: Exception) -> StoreError | None:
+    """Return the first storage error, or None if there is an error of another kind."""
+    errors = list(leaf_exceptions(error)) if isinstance(error, ExceptionGroup) else [error]
+    store_errors = [leaf for leaf in errors if isinstance(leaf, StoreError)]
+    return store_errors[0] if len(store_errors) == len(errors) else None
+
+
+async def _announce_ready(instance: Instance, notifier: SystemdNotifier, is_retry: bool) -> None:
     await instance.ready.wait()
     # Objects created during startup are long-lived. Scanning them in every full garbage collection
-    # would block the event loop for 30 ms with a large configuration.
+    # would block the event loop for 30 ms with a large configuration. Those of a failed start are
+    # garbage now.
+    if is_retry:
+        gc.unfreeze()
     gc.collect()
     gc.freeze()
     trim_heap()

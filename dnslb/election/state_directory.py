@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple, Self
 
-from dnslb.errors import LocalError
+from dnslb.errors import LocalError, StoreError
 from dnslb.net.system.file_io_timeouts import call_with_timeout, check_can_create, sync_directory
 from dnslb.net.system.path_checks import is_dir
 
@@ -95,8 +95,8 @@ def _make_directory(directory: Path, mode: int) -> None:
         sync_directory(directory.parent)
 
 
-def _unusable_error(path: Path, error: OSError) -> LocalError:
-    return LocalError(
+def _unusable_error(path: Path, error: OSError) -> StoreError:
+    return StoreError(
         f"The state directory {path} cannot be used: {error.strerror}. Make the user that runs "
         "dnslb its owner, or choose another directory with --state-dir (with Raft: "
         "--raft-dir)."
@@ -134,8 +134,9 @@ def is_in_use(path: Path) -> bool:
 class StateDirectory:
     """An exclusively locked state directory, created with mode 0700 if it is missing.
 
-    Raises `LocalError` if it cannot be created or locked. The lock is an flock(2), which the kernel
-    releases when the process exits, so there is never a stale lock to remove.
+    Raises `LocalError` if it is in use, and its subclass `StoreError` if it cannot be created or
+    locked for another reason. The lock is an flock(2), which the kernel releases when the process
+    exits, so there is never a stale lock to remove.
     """
 
     def __init__(self, path: Path) -> None:
@@ -194,7 +195,7 @@ class StateDirectory:
                 in_use=True,
             ) from error
         except OSError as error:
-            raise LocalError(
+            raise StoreError(
                 f"The state directory {self.path} cannot be locked: {error.strerror}."
             ) from error
         try:

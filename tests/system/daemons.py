@@ -261,8 +261,17 @@ def send_warnings_early() -> None:
     hold_down._HOLD_DOWN_S_BY_SEVERITY["warning"] = hold_down.SAMPLE_S
 
 
+def complete_starts_early() -> None:
+    """Count a start as complete after a second instead of a minute, with a steady leader."""
+    from dnslb.daemon import process
+
+    process.START_S = 1.0
+    relax_leader_timeout()
+
+
 PRESETS: dict[str, Callable[[], None]] = {
     "early-warnings": send_warnings_early,
+    "short-starts": complete_starts_early,
     "steady": relax_leader_timeout,
     "unhurried": disable_rate_limit,
 }

@@ -67,12 +67,17 @@ class CrashLoopDetector:
         self.has_persistent_files = False
         """Whether the file has outlasted an earlier process, and can still be written."""
 
-    async def run(self, stop_requested: trio.Event) -> None:
-        """Record the start, and return once the request to stop has been recorded too."""
+    async def run(self, stop_requested: trio.Event, *, is_retry: bool = False) -> None:
+        """Record the start, and return once the request to stop has been recorded too.
+
+        A start that the same process repeats (``is_retry``) is not counted as unclean.
+        """
         started = self._clock.now()
         previous_record = await self._load()
+        self.is_stable = not (previous_record.is_running or is_retry)
+        if is_retry:
+            previous_record = previous_record._replace(is_running=False)
         record = previous_record.after_start(started.wall)
-        self.is_stable = not previous_record.is_running
         if record.is_looping:
             self._raise_alert(record)
         await self._store(record)

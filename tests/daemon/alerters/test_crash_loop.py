@@ -1,5 +1,6 @@
 """Three unclean starts in ten minutes raise an alert, until a process has run for ten minutes."""
 
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 from unittest.mock import Mock
@@ -35,12 +36,14 @@ class Host:
         self.path = path
         self.clock = FakeClock()
 
-    async def run(self, seconds: float, *, is_killed: bool = True) -> Outcome:
+    async def run(
+        self, seconds: float, *, is_killed: bool = True, is_retry: bool = False
+    ) -> Outcome:
         alerts = ActiveAlerts(lambda: self.clock.now().wall, lambda: None)
         detector = CrashLoopDetector(self.path, "a", self.clock, alerts)
         stop_requested = trio.Event()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(detector.run, stop_requested)
+            nursery.start_soon(partial(detector.run, is_retry=is_retry), stop_requested)
             await trio.sleep(seconds)
             if is_killed:
                 nursery.cancel_scope.cancel()
@@ -82,6 +85,14 @@ async def test_clean_restart_does_not_end_a_crash_loop(
 async def test_clean_restarts_are_not_counted(host: Host, autojump_clock: MockClock) -> None:
     for _ in range(5):
         assert await host.run(2, is_killed=False) == ([], True)
+
+
+async def test_starts_that_one_process_repeats_are_not_counted(
+    host: Host, autojump_clock: MockClock
+) -> None:
+    await host.run(2)
+    for _ in range(5):
+        assert await host.run(2, is_retry=True) == ([], False)
 
 
 async def test_crashes_over_more_than_ten_minutes_are_no_loop(

@@ -47,6 +47,17 @@ async def test_new_leader_does_not_repeat_notifications(autojump_clock: MockCloc
         assert new_leader.notifications[1:] == ["resolved all-down"]
 
 
+async def test_incidents_are_sent_once_delivery_is_allowed(autojump_clock: MockClock) -> None:
+    async with running_notifier(FakeStore(), FakeLocalStore()) as leader:
+        leader.notifier.may_deliver = False
+        leader.fire(ALL_DOWN_KEY)
+        await trio.sleep(FIRST_OUTAGE_S + 30)
+        assert leader.notifications == []
+        leader.notifier.may_deliver = True
+        await trio.sleep(3)
+        assert leader.notifications == ["firing all-down"]
+
+
 async def test_each_member_notifies_once_about_missing_leader(autojump_clock: MockClock) -> None:
     store, local_store = FakeStore(), FakeLocalStore()
     store.error = "no leader"

@@ -4,11 +4,13 @@ It is mounted in a private namespace, which leaves this machine's mounts unchang
 with its process. It needs root; otherwise its tests are skipped.
 """
 
+import os
 import subprocess
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Literal
 
 import pytest
 
@@ -35,8 +37,8 @@ class SmallDisk(NetNamespace):
         """Return the path at which this process can reach its files."""
         return Path(f"/proc/{self.pid}/root") / self.directory.relative_to("/")
 
-    def fill(self) -> None:
-        """Fill the disk to the last byte."""
+    def fill(self, spare_bytes: int = 0) -> None:
+        """Fill the disk, apart from ``spare_bytes``."""
         with (self.external_path / "filler").open("wb", buffering=0) as filler:
             for size in (65_536, 4096, 1):
                 try:
@@ -44,6 +46,11 @@ class SmallDisk(NetNamespace):
                         pass
                 except OSError:
                     continue
+            os.ftruncate(filler.fileno(), filler.tell() - spare_bytes)
+
+    def remount(self, mode: Literal["ro", "rw"]) -> None:
+        command = ["nsenter", f"--mount={self.namespace_paths[0]}", "mount", "-o"]
+        subprocess.run([*command, f"remount,{mode}", self.directory], check=True)
 
     def remove_filler(self) -> None:
         (self.external_path / "filler").unlink()

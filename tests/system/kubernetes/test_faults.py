@@ -7,7 +7,7 @@ import json
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -16,10 +16,12 @@ import pytest
 
 from dnslb.election.kubernetes.configmap_codec import JSON_KEY
 from dnslb.election.state_codec import FORMAT_VERSION
+from tests.system.daemons import Process
 from tests.system.kubernetes.harness import LEASE_DURATION_S, Fleet
 from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.servers.named import StartNamed
+from tests.system.upgrades.witnesses import Pager
 
 pytestmark = pytest.mark.slow
 
@@ -179,6 +181,25 @@ def test_start_without_api_server_raises_an_alert_and_stops_cleanly(
     assert fleet.status("r1")["role"] != "leader"
     assert fleet.stop("r1") == 0
     assert "forcing exit" not in fleet["r1"].log
+
+
+def test_start_with_a_damaged_state_pages_until_the_replica_stops(
+    kube_namespace: KubeNamespace, make_fleet: Callable[..., Fleet]
+) -> None:
+    config_map = {"metadata": {"name": "dnslb"}, "data": {JSON_KEY: "{"}}
+    collection_path = kube_namespace.path(CONFIG_MAP_KIND, "dnslb").removesuffix("/dnslb")
+    kube_namespace.admin.post(collection_path, json=config_map).raise_for_status()
+    with closing(Pager()) as pager:
+        fleet = make_fleet(publisher="", extra_toml=pager.toml, size=1)
+        replica = fleet["r1"]
+        with replica.log_file.open("ab") as log:
+            replica.process = Process("-cfg", str(fleet.configure(replica)), stderr=log)
+        fleet.wait(lambda: bool(pager.messages))
+        assert fleet.stop("r1") == 0
+        page, resolution = pager.messages
+    assert (page["severity"], page["problems"][0]["kind"]) == ("critical", "kubernetes-state")
+    assert "r1 cannot start" in page["text"]
+    assert (resolution["state"], resolution["id"]) == ("resolved", page["id"])
 
 
 @pytest.mark.smoke

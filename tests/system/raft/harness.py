@@ -93,6 +93,8 @@ class Cluster:
         self.lb = lb
         self.lb_toml = lb_toml
         self.timing_profile = profile
+        self.preset = ""
+        """Replaces the preset of the timing profile; see `daemons.PRESETS`."""
         self.endpoints = [Endpoint(web) for _ in range(endpoints)]
         names = [f"m{i}" for i in range(1, size + 1)]
         self.hosts_by_name = {
@@ -133,7 +135,7 @@ class Cluster:
 
     def start(self, name: str, *flags: str) -> MemberHost:
         member_host = self.hosts_by_name[name]
-        preset = "steady" if self.timing_profile == "steady" else ""
+        preset = self.preset or ("steady" if self.timing_profile == "steady" else "")
         with member_host.log_file.open("ab") as log:
             args = ["-cfg", str(self.configure(member_host)), *flags]
             environ = {**os.environ, "MEMBER": name}

@@ -1,15 +1,11 @@
 """A real cluster survives rolling restarts, a full disk and a corrupt database."""
 
-import re
 import signal
 from collections.abc import Callable
-from contextlib import closing
 from pathlib import Path
 
-import httpx
 import pytest
 
-from dnslb.daemon.unwritable_log import MARKER_NAME
 from dnslb.model.state.failover_size import failover_bytes_max
 from dnslbctl.client import Failed, Refused
 from tests.patience import WAIT_TIMEOUT_S
@@ -17,7 +13,6 @@ from tests.system.faults.small_disk import MakeDisk, SmallDisk
 from tests.system.provider_setups import ZONE, BindSetup
 from tests.system.raft.harness import Cluster
 from tests.system.servers.named import StartNamed
-from tests.system.upgrades.witnesses import Pager
 
 pytestmark = pytest.mark.slow
 
@@ -28,7 +23,6 @@ SMALL_DISK_MEMBER = "m2"
 """The member whose disk fills up."""
 DRAIN_COMMANDS_MAX = 1500
 """About twice as many as fit into the space that a member reserves for a failover."""
-WRITE_FAILURE_PATTERN = re.compile("cannot write its Raft log|Free up space")
 
 
 def drain(cluster: Cluster, name: str, reason: str) -> None:
@@ -159,56 +153,6 @@ def test_leader_fails_over_on_a_full_disk(
     assert "severity=critical" not in cluster["m1"].log
 
 
-@pytest.mark.parametrize("is_stopped_for_repair", [False, True])
-def test_member_that_cannot_write_its_log_at_its_start_pages_until_it_can(
-    make_cluster: MakeCluster, make_small_disk: MakeDisk, is_stopped_for_repair: bool
-) -> None:
-    with closing(Pager()) as pager:
-        cluster = make_cluster(provider_toml=pager.toml, size=1)
-        disk = make_small_disk(cluster.directory / "m1", "16m")
-        cluster["m1"].place = disk
-        cluster.bootstrap()
-        assert cluster.stop("m1") == 0
-        disk.fill()
-
-        def wait_for_messages(*states: str) -> None:
-            cluster.wait(lambda: [message["state"] for message in pager.messages] == [*states])
-
-        cluster.start("m1")
-        wait_for_messages("firing")
-        (page,) = pager.messages
-        assert (page["severity"], page["problems"][0]["kind"]) == ("critical", "state-directory")
-        assert "m1 cannot write its Raft log" in page["text"]
-        cluster.wait(lambda: probe_statuses(cluster, "m1") == [200, 503])
-
-        # A restart does not remove the cause.
-        assert cluster.stop("m1") == 0
-        assert pager.messages == [page]
-        cluster.start("m1")
-        wait_for_messages("firing", "firing")
-
-        if is_stopped_for_repair:
-            assert cluster.stop("m1") == 0
-        disk.remove_filler()
-        if is_stopped_for_repair:
-            cluster.start("m1")
-        wait_for_messages("firing", "firing", "resolved")
-        assert {message["id"] for message in pager.messages} == {page["id"]}
-        assert cluster.leader() == "m1"
-        cluster.wait(lambda: probe_statuses(cluster, "m1") == [200, 200])
-        cluster.wait(lambda: not any(disk.external_path.rglob(MARKER_NAME)))
-
-
-def probe_statuses(cluster: Cluster, name: str) -> list[int]:
-    """Return the statuses of a member's liveness and readiness probes, if its port is open."""
-    url = f"http://127.0.0.1:{cluster[name].metrics_port}"
-    try:
-        with httpx.Client(base_url=url, timeout=WAIT_TIMEOUT_S, trust_env=False) as client:
-            return [client.get(path).status_code for path in ("/healthz", "/readyz")]
-    except httpx.ConnectError:
-        return []
-
-
 def all_endpoints_up(cluster: Cluster) -> bool:
     endpoints = [
         endpoint
@@ -234,7 +178,8 @@ def check_full_disk_recovery(cluster: Cluster, disk: SmallDisk) -> None:
     assert_exited(cluster)
     cluster.leader()
     assert {get_drain_reason(cluster, name) for name in peers} <= valid_reasons
-    start_until_write_fails(cluster)
+    cluster.start(SMALL_DISK_MEMBER)
+    assert_exited(cluster)
     # A new leader accepts commands once its predecessor's lease has expired.
     cluster.wait(lambda: try_drain(cluster, peers[0], "after"))
     disk.remove_filler()
@@ -276,18 +221,6 @@ def assert_exited(cluster: Cluster) -> None:
     assert "cannot be written" in member_host.log
     assert "Free up space" in member_host.log
     member_host.log_file.write_text("")
-
-
-def start_until_write_fails(cluster: Cluster) -> None:
-    """Start the member, and end it. It waits if its first write fails, and exits at a later one."""
-    member_host = cluster.start(SMALL_DISK_MEMBER)
-    process, member_host.process = member_host.process, None
-    assert process is not None
-    try:
-        cluster.wait(lambda: bool(WRITE_FAILURE_PATTERN.search(member_host.log)))
-    finally:
-        process.kill()
-        process.wait()
 
 
 def check_corrupt_database_recovery(cluster: Cluster) -> None:

@@ -6,7 +6,6 @@ is never read as an empty store.
 """
 
 import contextlib
-import errno
 import os
 import secrets
 import shutil
@@ -30,7 +29,7 @@ from dnslb.election.raft.consensus.log import (
 )
 from dnslb.election.raft.storage.sqlite_space import reserve_space
 from dnslb.election.state_directory import REPLACED_SUFFIX, FileStamp, open_and_chown, read_stamp
-from dnslb.errors import LogNotWritable, StoreError
+from dnslb.errors import StoreError
 from dnslb.net.system.file_io_timeouts import sync_directory
 from dnslb.net.system.path_checks import exists, is_file
 
@@ -226,11 +225,7 @@ class SqliteStore:
                     f"The Raft store {self.path} is in use by another process; stop that dnslb "
                     "first."
                 ) from error
-            message = f"The Raft store {self.path} cannot be opened: {error}."
-            # Opening writes too. The low byte is the primary result code.
-            if error.sqlite_errorcode & 0xFF in (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR):
-                raise LogNotWritable(message, f"{self.path}: {error}") from error
-            raise StoreError(message) from error
+            raise StoreError(f"The Raft store {self.path} cannot be opened: {error}.") from error
         except (sqlite3.Error, msgspec.MsgspecError, ValueError, TypeError) as error:
             raise self._corruption_error(str(error)) from error
 
@@ -337,10 +332,9 @@ class SqliteStore:
             self._fatal_error = str(error)
             with contextlib.suppress(sqlite3.Error):
                 execute("rollback")
-            raise LogNotWritable(
+            raise StoreError(
                 f"The Raft store {self.path} cannot be written: {error}; the change was not "
-                "applied. Free up space or fix the disk, then restart dnslb.",
-                f"{self.path}: {error}",
+                "applied. Free up space or fix the disk."
             ) from error
 
     def reserve(self, growth_bytes: int, snapshot_bytes: int) -> Iterator[None]:
@@ -478,10 +472,7 @@ def _create_file_if_missing(path: Path) -> None:
         os.close(open_and_chown(path, os.O_RDWR | os.O_CREAT))
         sync_directory(path.parent)
     except OSError as error:
-        message = f"The Raft store {path} cannot be created: {error.strerror}."
-        if error.errno in (errno.ENOSPC, errno.EDQUOT, errno.EIO):
-            raise LogNotWritable(message, f"{path}: {error.strerror}") from error
-        raise StoreError(message) from error
+        raise StoreError(f"The Raft store {path} cannot be created: {error.strerror}.") from error
 
 
 def _entry_checksum(index: int, term: int, command: bytes) -> int:
