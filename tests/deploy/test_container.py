@@ -391,6 +391,8 @@ def test_image_builds_and_stays_minimal(buildah: Buildah) -> None:
         "assert validate_urls(['ntfy://topic', 'gotify://localhost/token']) == [None, None]"
     )
     buildah("run", container, "--", "python3", "-c", check_script)
+    yaml_script = "import dnslb.net.system.yaml_nodes, yaml; assert yaml.safe_load('[1]') == [1]"
+    buildah("run", container, "--", "python3", "-c", yaml_script)
     buildah("run", container, "--", "test", "-x", "/usr/share/doc/dnslb/docs/deploy/exec/hosts")
     assert buildah("run", container, "--", "id", "-u") == "65532"
     assert not [name for name in ("gcc", "cc", "make") if (root / "usr/bin" / name).exists()]
