@@ -121,10 +121,19 @@ def build_later_release(package: Path, version: str) -> Path:
         path.write_text(path.read_text().replace(old_version, version))
     settings = module_dir / "config/config.py"
     settings.write_text(settings.read_text().replace('"debug"', '"verbose"'))
-    new_package = package.with_name(f"dnslb_{version}.deb")
-    subprocess.run(
-        ["dpkg-deb", "-Znone", "--build", unpacked_dir, new_package],
-        check=True,
-        capture_output=True,
-    )
-    return new_package
+    return _repack(unpacked_dir, package.with_name(f"dnslb_{version}.deb"))
+
+
+def with_patched_python(package: Path, module_file: str, line: str) -> Path:
+    """Build the same package with a line added to a module of its Python's standard library."""
+    unpacked_dir = package.parent / "patched"
+    subprocess.run(["dpkg-deb", "--raw-extract", package, unpacked_dir], check=True)
+    module = unpacked_dir / PACKAGE_FILES_DIR / "python/lib/python3.15" / module_file
+    module.write_text(f"{module.read_text()}{line}\n")
+    return _repack(unpacked_dir, package.with_name(f"patched-{package.name}"))
+
+
+def _repack(unpacked_dir: Path, package: Path) -> Path:
+    command = ["dpkg-deb", "-Znone", "--build", unpacked_dir, package]
+    subprocess.run(command, check=True, capture_output=True)
+    return package

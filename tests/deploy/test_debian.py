@@ -21,6 +21,7 @@ from tests.deploy.debian import (
     build_later_release,
     build_package,
     build_wheels,
+    with_patched_python,
 )
 from tests.deploy.guides import section_commands
 from tests.deploy.hosts import PYTHON_DIR, SystemdHost, read_command_blocks, wait_for
@@ -42,6 +43,7 @@ __all__ = ["start_named"]
 GUIDE_PATH = ROOT / "docs/deploy/systemd/README.md"
 PACKAGE_GUIDE_PATH = "docs/deploy/debian/README.md"
 BY_HAND_GUIDE_PATH = "docs/deploy/systemd/by-hand.md"
+UPGRADE_GUIDE_PATH = "docs/operations/upgrading.md"
 IP_A, IP_B = "192.0.2.1", "192.0.2.2"
 CHATS = ("Slack", "Teams", "Telegram", "Discord", "ntfy")
 WEB_SERVERS_SCRIPT = f"""
@@ -259,13 +261,13 @@ def test_package_installs_refuses_an_incompatible_upgrade_and_uninstalls(
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1800)  # includes three builds and four installations
-def test_upgrade_from_0_13_0_needs_no_python_on_the_host_afterwards(
+@pytest.mark.timeout(2400)  # includes three builds and six installations
+def test_upgrade_from_0_13_0_and_rollbacks_run_each_package_with_its_python(
     single_host: SingleHost, deb_file: Path, tmp_path: Path
 ) -> None:
-    """A security update and its rollback follow, each with its own Python."""
-    old_source = extract_source("0.13.0", tmp_path / "old-source")
-    single_host.install(build_package(tmp_path / "old", old_source))
+    """Only the rollback to 0.13.0 needs the host's Python. The other undoes a security update."""
+    old_deb_file = build_package(tmp_path / "old", extract_source("0.13.0", tmp_path / "source"))
+    single_host.install(old_deb_file)
     single_host.run(
         f"dnslb init www.{ZONE} -o /etc/dnslb/dnslb.toml --provider bind --bind-key-file "
         f"/etc/bind/dnslb.key --bind-server 127.0.0.1:{single_host.dns_setup.named.port}\n"
@@ -274,26 +276,61 @@ def test_upgrade_from_0_13_0_needs_no_python_on_the_host_afterwards(
     wait_for(lambda: "2 of 2 up" in single_host.run("dnslbctl status || true"))
     single_host.run(f"dnslbctl drain {IP_B} --reason disk")
     single_host.wait_published(IP_A)
-    assert single_host.interpreter == f"{PYTHON_DIR}/bin/python3.15"
 
-    def assert_runs_own_python(version: str) -> None:
-        assert single_host.interpreter == f"/usr/lib/dnslb/{version}/python/bin/python3.15"
-        assert single_host.run("ls -d /usr/lib/dnslb/[0-9]*") == f"/usr/lib/dnslb/{version}\n"
+    def assert_runs(version: str, host_python_dir: Path | None = None) -> None:
+        release_dir = f"/usr/lib/dnslb/{version}"
+        python_dir = host_python_dir or f"{release_dir}/python"
+        assert single_host.release_dir == release_dir
+        assert single_host.interpreter == f"{python_dir}/bin/python3.15"
+        assert single_host.run("ls -d /usr/lib/dnslb/[0-9]*") == f"{release_dir}\n"
         assert "disk" in single_host.run("dnslbctl overrides")
 
-    single_host.install(deb_file)
-    assert_runs_own_python(__version__)
-    single_host.host.remove_python()
-    single_host.run("systemctl restart dnslb")
-    single_host.install(build_package(tmp_path / "rebuild", options=("--revision", "1")))
-    assert_runs_own_python(f"{__version__}+1")
-    single_host.install(deb_file)
-    assert_runs_own_python(__version__)
+    def clear_the_drain() -> None:
+        # A daemon that has just started refuses commands.
+        command = f"dnslbctl clear {IP_B} --reason disk && echo accepted || true"
+        wait_for(lambda: single_host.run(command).endswith("accepted\n"))
+        single_host.wait_published(IP_A, IP_B)
 
-    single_host.run(f"dnslbctl clear {IP_B} --reason disk")
-    single_host.wait_published(IP_A, IP_B)
+    assert_runs("0.13.0", PYTHON_DIR)
+    single_host.install(deb_file)
+    assert_runs(__version__)
+    clear_the_drain()
+
+    # The rollback restores the drain, and the old release may write again.
+    single_host.run(f"cd /root\n{package_rollback_script(old_deb_file)}")
+    assert_runs("0.13.0", PYTHON_DIR)
+    single_host.wait_published(IP_A)
+    assert single_host.run("find /usr/lib/dnslb -maxdepth 2 -name python") == ""
+
+    single_host.install(deb_file)
+    assert_runs(__version__)
+    single_host.host.remove_python()
+    output = single_host.run(f"! dpkg --install /root/{old_deb_file.name}")
+    assert "install Python 3.15 first" in output
+    single_host.run("systemctl restart dnslb")
+    assert_runs(__version__)
+
+    find_fix = "/usr/lib/dnslb/current/bin/python3 -Bc 'import this; print(this.has_fix)' || true"
+    rebuild = build_package(tmp_path / "rebuild", options=("--revision", "1"))
+    single_host.install(with_patched_python(rebuild, "this.py", "has_fix = True"))
+    assert_runs(f"{__version__}+1")
+    assert single_host.run(find_fix).endswith("\nTrue\n")
+    single_host.install(deb_file)
+    assert_runs(__version__)
+    assert "has no attribute 'has_fix'" in single_host.run(find_fix)
+
+    clear_the_drain()
     single_host.run(f"systemctl stop web-{IP_A}")
     single_host.wait_published(IP_B)
+
+
+def package_rollback_script(old_deb_file: Path) -> str:
+    """Return the guide's rollback of a single instance, adapted to the package as it describes."""
+    (script,) = section_commands(UPGRADE_GUIDE_PATH, "Roll back a single instance")
+    install_command = f"dpkg --install {old_deb_file.name}"
+    assert f"`{install_command}`" in (ROOT / UPGRADE_GUIDE_PATH).read_text()
+    assert "\nln " in script
+    return re.sub(r"(?m)^ln .*$", install_command, script)
 
 
 @pytest.mark.long
