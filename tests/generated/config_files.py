@@ -203,7 +203,9 @@ def _endpoint_settings(
         case "host":
             return {"endpoints": [format_check_url(name.check, f"{name.label}.{HOSTS_ZONE}")]}
         case "srv":
-            return {"endpoints-from": f"srv://{srv_record_name(balancer)}"}
+            # Otherwise the port check of a discovered web port would also request the front page.
+            only_port = {"host-header": ""} if name.check == "tcp" else {}
+            return {"endpoints-from": f"srv://{srv_record_name(balancer)}", **only_port}
         case "file":
             sources = [f"{directory}/{label}.json" for label in (name.label, "empty")]
         case "nodes":
