@@ -104,7 +104,7 @@ class FailedStartIncident:
 
     async def aclose(self) -> None:
         """Resolve the incident, unless the next process will know that it is open."""
-        if self._page is None or self._marker.exists():
+        if self._page is None or self._marker.is_present():
             return
         self._page.resolve(
             f"{self._config.instance_id} has stopped; if the cause remains, a new incident follows"
@@ -157,11 +157,11 @@ class _Marker:
         self.inherited_wall = None if stamp is None else stamp.modified_ns / 1e9
         """When an earlier process created the file, if one did."""
 
-    def exists(self) -> bool:
+    def is_present(self) -> bool:
         return self._is_used and read_stamp(self._path) is not None
 
     def create(self) -> None:
-        if not self._is_used or self.exists():
+        if not self._is_used or self.is_present():
             return
         try:
             os.close(open_and_chown(self._path, os.O_RDWR | os.O_CREAT))
@@ -169,7 +169,7 @@ class _Marker:
             log.warning("cannot create %s: %s", self._path, error.strerror)
 
     def remove(self) -> None:
-        if not self.exists():
+        if not self.is_present():
             return
         try:
             self._path.unlink(missing_ok=True)
