@@ -32,7 +32,7 @@ from dnslb.model.votes.health import UNKNOWN
 
 
 class AddressesInDns(NamedTuple):
-    """What dnslb knows about a name's records."""
+    """The addresses that a name's records have, or may have."""
 
     published: tuple[str, ...] | None
     """None if an endpoint's RRset is neither read nor stored."""
