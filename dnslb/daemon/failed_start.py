@@ -3,8 +3,9 @@
 Such an instance does not run, or not for long enough, so its own notifier cannot page. The process
 must not exit either. It may be unable to store that it has paged, and would page again each time
 its supervisor restarts it. So `dnslb.daemon.process` repeats the start in the same process, and one
-incident covers all attempts; their own notifications wait until a start is complete. If no receiver
-would get the page, the process exits instead, so that the supervisor shows the failure.
+incident covers all attempts. An attempt sends its own notifications only once it has outlasted the
+failed ones. If no receiver would get the page, the process exits instead, so that the supervisor
+shows the failure.
 
 No data can be stored about the incident, so its id is the same in every process of this instance.
 An empty file, which usually fits on a full disk, tells the next process that the incident is open.

@@ -22,12 +22,13 @@ import trio
 
 from dnslb.config.config import Config, HealthdConfig, RaftConfig
 from dnslb.daemon.alerters.crash_loop import PROBATION_S
-from dnslb.daemon.failed_start import FailedStartIncident
+from dnslb.daemon.failed_start import RETRY_S, FailedStartIncident
 from dnslb.daemon.instance import Instance
 from dnslb.daemon.memory import MemoryReclaimer
 from dnslb.daemon.reload import Reloader, supervisor_status
 from dnslb.daemon.rollout.service import ReloadService
 from dnslb.errors import DnslbError, LocalError, StoreError, leaf_exceptions
+from dnslb.net.clock import mono_s
 from dnslb.net.system.fd_limit_and_malloc import configure_malloc, raise_descriptor_limit, trim_heap
 from dnslb.net.system.file_io_timeouts import BackgroundCall
 from dnslb.net.system.log_queue import drain_stderr
@@ -132,10 +133,17 @@ class _InstanceRunner:
     _incident: FailedStartIncident
     _is_starting: bool = True
     _is_retry: bool = False
+    _silence_s: float = 0.0
+    """How long the next instance holds back its notifications.
+
+    An instance that cannot store what it has sent would send it again in every attempt. One that
+    clearly outlasts all failed attempts has probably been repaired, and must page for outages.
+    """
 
     async def run(self) -> None:
         """Return after a stop signal. Raises `DnslbError`, possibly in an exception group."""
         while True:
+            start_mono = mono_s()
             try:
                 await self._run_instance()
             except (StoreError, ExceptionGroup) as error:
@@ -143,6 +151,8 @@ class _InstanceRunner:
                 if store_error is None or not (self._is_starting and self._incident.has_receiver):
                     raise
                 self._incident.report(store_error)
+                running_s = mono_s() - start_mono
+                self._silence_s = max(self._silence_s, min(2 * running_s + RETRY_S, START_S))
             else:
                 return
             if not await self._incident.wait_for_retry(self._notifier, self._stop_signals):
@@ -153,7 +163,6 @@ class _InstanceRunner:
         notifier = self._notifier
         reloads = ReloadService(self._load_config, notifier)
         instance = Instance(self._config, reloads=reloads)
-        # An instance that cannot store what it has sent would send it again in every attempt.
         instance.parts.alerting.notifier.may_deliver = not self._is_retry
         try:
             async with trio.open_nursery() as nursery:
@@ -173,9 +182,10 @@ class _InstanceRunner:
 
     async def _complete_start(self, instance: Instance) -> None:
         await instance.ready.wait()
-        await trio.sleep(START_S)
-        self._is_starting = False
+        await trio.sleep(self._silence_s)
         instance.parts.alerting.notifier.may_deliver = True
+        await trio.sleep(START_S - self._silence_s)
+        self._is_starting = False
         self._incident.resolve()
 
 

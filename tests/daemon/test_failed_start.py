@@ -3,6 +3,7 @@
 import math
 import os
 from collections.abc import Iterator
+from itertools import compress
 from pathlib import Path
 from typing import NamedTuple
 from unittest.mock import Mock
@@ -93,6 +94,24 @@ async def test_one_incident_lasts_until_a_start_is_complete(
     await host.run(*[almost_complete] * 3, Attempt(process.START_S + RETRY_S, None))
     assert host.states == ["firing", "resolved"]
     assert host.could_deliver == [True, False, False, True]
+
+
+@pytest.mark.parametrize(("running_s", "can_deliver"), [(RETRY_S, False), (2 * RETRY_S, True)])
+async def test_repaired_instance_pages_before_its_start_is_complete(
+    host: Host, running_s: float, can_deliver: bool, autojump_clock: MockClock
+) -> None:
+    await host.run(Attempt(1, FULL_DISK), Attempt(running_s, None))
+    assert host.could_deliver == [True, can_deliver]
+    assert host.states == ["firing"]
+
+
+async def test_attempts_that_fail_later_and_later_deliver_only_a_few_times(
+    host: Host, autojump_clock: MockClock
+) -> None:
+    running_times_s = [0.5, 7, 0.5, 7, 20, 7, 20, 46, 20, 46, 59, 59]
+    await host.run(*(Attempt(time_s, FULL_DISK) for time_s in running_times_s), Attempt(1, None))
+    delivering_times_s = list(compress(running_times_s, host.could_deliver))
+    assert delivering_times_s == [0.5, 7, 20, 46]
 
 
 async def test_next_process_resolves_only_after_a_complete_start(
