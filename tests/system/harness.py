@@ -14,7 +14,11 @@ from typing import Any
 
 import dns.rdatatype
 import dns.zone
+import trio
 
+from dnslb.election.singleton import StateFileStore
+from dnslb.election.state_directory import STATE_FILE_NAME
+from dnslb.net.clock import Clock
 from dnslbctl.client import Client, Failed
 from tests.patience import WAIT_TIMEOUT_S, poll_attempts
 from tests.system.daemons import Process, run_dnslbctl
@@ -183,6 +187,12 @@ class DaemonHarness:
         zone = dns.zone.from_file(str(self.zone), origin="example.org.", relativize=False)
         rdataset = zone.get_rdataset("www.example.org.", dns.rdatatype.A)
         return {r.to_text().rpartition(".")[2] for r in rdataset} if rdataset else set()
+
+    def stored_values(self, name: str) -> set[str]:
+        """Return the addresses that the state file has as the result of a write to this name."""
+        store = StateFileStore(self.directory / "state" / STATE_FILE_NAME, Clock())
+        rrsets = trio.run(store.read).owned.items()
+        return {value for key, rrset in rrsets if key.name == name for value in rrset.values}
 
     def wait(self, condition: Callable[[], bool], timeout_s: float = WAIT_TIMEOUT_S) -> None:
         """Wait until the condition holds. The timeout only bounds a failing test."""

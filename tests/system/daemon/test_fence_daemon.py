@@ -175,7 +175,8 @@ def test_records_at_a_new_provider_are_unmanaged_without_our_marker(
     )
     instance.configure()
     instance.start()
-    instance.wait(lambda: "192.0.2.2" in instance.zone.read_text())
+    # Until the write's result is stored, another value shows that someone else created the RRset.
+    instance.wait(lambda: instance.stored_values(WWW) == BOTH_IPS)
     assert instance.stop() == 0
     deployment.dns_setup.set_values(WWW, "192.0.2.99")
     if is_marker_copied:
