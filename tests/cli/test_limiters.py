@@ -247,6 +247,7 @@ async def test_init_waits_for_the_end_of_an_earlier_ban(server, autojump_clock):
     assert {survey.web.auto_check.status for survey in surveys} == {200}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limiter_name", LIMITERS)
 async def test_init_detects_every_website_behind_a_limiter(server, autojump_clock, limiter_name):
     server.limiter = LIMITERS[limiter_name]()

@@ -118,6 +118,7 @@ def test_objects_share_one_namespace_and_every_selector_matches_the_pods(
         assert selector.items() <= labels.items()
 
 
+@pytest.mark.slow
 def test_referenced_port_names_match_the_container_ports(manifests: list[Manifest]) -> None:
     pod = Pod(find_workload(manifests), "dnslb-0")
     port_names = {port["name"] for port in pod.container["ports"]}

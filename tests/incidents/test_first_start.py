@@ -60,6 +60,7 @@ class FirstStart(NotifyingController):
         return [message for message in messages if message.startswith("firing failover blocked")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("later_addresses", "delay_s", "page_count"),
     [((A, B6), 45, 0), ((A, B6), 110, 1), ((A, C6), 45, 1), ((B6,), 45, 1)],

@@ -18,6 +18,8 @@ from dnslb.model.votes.health import DOWN, UNKNOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim
 from tests.incidents.notifying_controller import NotifyingController
 
+pytestmark = pytest.mark.slow
+
 A, B = "192.0.2.1", "192.0.2.2"
 NAMES = [f"s{number:02}.example.org" for number in range(30)]
 LATE, STATIC = NAMES[-1], NAMES[-2]

@@ -5,6 +5,8 @@ import pytest
 from tests.decide.controller_sim import make_balancer, make_endpoint
 from tests.incidents.notifying_controller import NotifyingController
 
+pytestmark = pytest.mark.slow
+
 A, B = "192.0.2.1", "192.0.2.2"
 NUMBERS = range(6)
 

@@ -13,6 +13,8 @@ from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.incidents.migrated_incidents import migrated
 
+pytestmark = pytest.mark.slow
+
 SERVERS = [f"192.0.2.{n}" for n in range(1, 5)]
 FALLBACK = "192.0.2.9"
 

@@ -9,6 +9,8 @@ from dnslb.incidents.incident_log import IncidentLog
 from tests.decide.controller_sim import make_balancer, make_endpoint
 from tests.incidents.notifying_controller import NotifyingController
 
+pytestmark = pytest.mark.slow
+
 WWW, API = "www.example.org", "api.example.org"
 A, B, IP_C = (f"192.0.2.{n}" for n in range(1, 4))
 RESOLVED_A = f"resolved endpoint failure ({A} in {WWW})"

@@ -425,6 +425,7 @@ def test_title_omits_a_name_whose_withdrawal_is_not_held():
     assert notifier.collect_incidents(70) == [f"firing withdrawal held ({WWW})"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure_kind", ["temporary", "refused"])
 def test_provider_error_and_the_failovers_that_it_blocks_are_one_incident(failure_kind):
     notifier = NotifyingController(make_balancer(WWW, A, B), make_balancer(API, IP_C, IP_D))
@@ -557,6 +558,7 @@ def test_removal_that_takes_a_name_down_pages_during_another_outage(should_resta
     assert notifier.collect_incidents(15) == [f"firing outage ({WWW})"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("api_addresses", [(IP_C, IP_D), (A, IP_D), (B,)])
 def test_endpoint_failure_that_becomes_an_outage_keeps_its_id(api_addresses):
     lbs = (make_balancer(WWW, A, B), make_balancer(API, *api_addresses))
@@ -573,6 +575,7 @@ def test_endpoint_failure_that_becomes_an_outage_keeps_its_id(api_addresses):
     assert notifier.collect_incidents(70) == [message.replace("firing", "resolved")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_site_shared", [False, True])
 def test_warning_about_a_site_keeps_its_id_when_the_other_site_fails_later(is_site_shared):
     www_lb = make_balancer(WWW, site_endpoint("fra", A), site_endpoint("ams", B))
@@ -663,6 +666,7 @@ def test_suspect_agent_has_not_recovered_while_it_has_no_vote():
     assert not unresolved_reason(sim.status, AlertKey("agent-suspect", "a1"), frozenset())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first_votes", "later_votes", "is_sent_again"),
     [

@@ -590,6 +590,7 @@ def test_provider_on_loopback_gets_a_warning_if_the_members_are_on_several_hosts
 REMOTE_PROVIDER = POWERDNS_CONFIG + 'powerdns-url = "https://192.0.2.53"\n'
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("lines", "warning"),
     [

@@ -86,6 +86,7 @@ async def test_confirmed_zone_costs_one_query_per_server_and_term(autojump_clock
     assert [*leader.warnings] == [SUBJECT]
 
 
+@pytest.mark.slow
 async def test_marker_that_no_server_returns_is_no_fault_of_a_server(autojump_clock, nursery):
     leader = Leader(nursery, OLDER)
     leader.texts[ZONE, NS1] = OLDER

@@ -19,6 +19,8 @@ from tests.decide.controller_sim import make_balancer
 from tests.decide.interruptions import A, B, healthy_sim
 from tests.sources.prober.schedule_sim import ScheduleSim
 
+pytestmark = pytest.mark.slow
+
 NAMES = [f"n{number}.example.org" for number in range(6)]
 BAD_GATEWAY = CheckResult(False, Reason("status", status=502))
 

@@ -103,6 +103,7 @@ async def test_copy_names_each_cause_of_the_page(autojump_clock):
     assert sorted(alert.subject for alert in copy.alerts) == ["api", "www"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unreachable", [(), ("chat",), ("pager",)])
 async def test_follower_sends_nothing_if_a_receiver_has_the_page(autojump_clock, unreachable):
     async with outage(unreachable) as (leader, follower, _):

@@ -21,6 +21,8 @@ from dnslb.model.state.notifier_state import NotifierState
 from tests.daemon.notify.notifier_harness import FakeLocalStore, FakeStore, NotifierHarness
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 
+pytestmark = pytest.mark.slow
+
 SHOP, RIVAL = "shop.example.org", "rival.example.org"
 WEB1, WEB2, OWN, FOREIGN = "192.0.2.1", "192.0.2.2", "192.0.2.3", "198.51.100.7"
 OPS = Receiver(1, "ops", ("ops",))

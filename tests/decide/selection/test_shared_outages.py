@@ -71,6 +71,7 @@ def has_mixed_priorities(sim: ControllerSim) -> bool:
     return lb.policy.when_all_down != "all" and max(map(len, priorities)) > 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "first_seed",
     [0, *(pytest.param(n * SEEDS_PER_TEST, marks=pytest.mark.slow) for n in range(1, 21))],

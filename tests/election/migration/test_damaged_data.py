@@ -67,6 +67,7 @@ def count_refusals(attempts: Iterable[Callable[[], State]], *errors: type[Except
     return count
 
 
+@pytest.mark.slow
 def test_damaged_state_file_is_refused(tmp_path: Path) -> None:
     content = json.loads(extract(RECORDING, "snapshot.json", tmp_path).read_bytes())["content"]
     # One table at a time is much faster.

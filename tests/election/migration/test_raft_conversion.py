@@ -159,6 +159,7 @@ def assert_has_the_commands(state: State) -> None:
     assert state.pauses[""].reason == "audit"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part_bytes", [100, command_codec.PART_BYTES_MAX])
 async def test_all_members_get_the_leaders_conversion(
     autojump_clock, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, part_bytes: int

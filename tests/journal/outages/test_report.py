@@ -215,6 +215,7 @@ async def test_replica_has_no_outage(journal) -> None:
         assert outages_in(await report_of(sim, journal, kind=kind)) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_totals_equal_those_of_availability_even_after_the_journal_expires(
     journal, seed

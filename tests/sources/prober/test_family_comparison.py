@@ -12,6 +12,8 @@ from dnslb.sources.prober.result import PASS_RESULT, REFUSED, CheckResult
 from tests.sources.prober.hosting_sim import BAD_GATEWAY, UNAVAILABLE, HostingSim
 from tests.sources.prober.schedule_sim import TimedResult
 
+pytestmark = pytest.mark.slow
+
 INTERVAL_S_BY_NAME_COUNT = {30: 40.0, 100: 160.0}
 
 

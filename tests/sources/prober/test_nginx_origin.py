@@ -314,6 +314,7 @@ async def test_idle_connection_manager_learns_whether_a_failure_may_be_a_rate_li
     assert reported_values == {expected}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("port", "protocol"), [("web", "http"), ("chain", "https")])
 @pytest.mark.parametrize(("path", "is_paced"), [("/too-many", True), ("/index.html", False)])
 async def test_pass_with_status_429_starts_pacing(

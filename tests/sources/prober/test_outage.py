@@ -310,6 +310,7 @@ def test_site_that_recovers_over_ipv4_is_checked_over_ipv6() -> None:
     assert {sim.schedule.probes[page].vote.value for page in ipv6_pages} == {UP}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page_s", [0.05, 3.0])
 def test_ipv6_follows_ipv4_after_a_hang_before_aaaa_would_be_deleted(page_s: float) -> None:
     for hang_s in range(40, 110, 7):
@@ -324,6 +325,7 @@ def test_ipv6_follows_ipv4_after_a_hang_before_aaaa_would_be_deleted(page_s: flo
             assert ipv6_at < ipv4_at + LAST_IPV6_WAIT_S, hang_s
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hang_s", [40, 47, 68, 89])
 def test_ipv6_follows_ipv4_after_a_hang_while_cpu_is_short(hang_s: int) -> None:
     sim = HostingSim("/app", name_count=14, interval_s=20.0, ipv6_addresses=(A6, "2001:db8::2"))
@@ -341,6 +343,7 @@ def test_ipv6_follows_ipv4_after_a_hang_while_cpu_is_short(hang_s: int) -> None:
         assert ipv6_at < ipv4_at + LAST_IPV6_WAIT_S
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fall", [1, 2])
 @pytest.mark.parametrize("page_s", [0.05, 1.0])
 def test_requests_left_over_from_a_hang_keep_no_page_down(page_s: float, fall: int) -> None:

@@ -77,6 +77,7 @@ def refusing(websites):
     return dict.fromkeys(websites, 403)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when", ["start", "later", "before a restart"])
 @pytest.mark.parametrize("strict", range(6))
 def test_neighbours_of_a_strict_website_lose_the_query_at_most_once(strict, when):
@@ -135,6 +136,7 @@ def test_broken_neighbour_does_not_keep_a_refused_website_from_its_next_trial(st
     assert (name(1), A) in sim.run(REFUSAL_GAP_S + 60).queried
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when", ["start", "later"])
 @pytest.mark.parametrize("pattern", ["192.0.2.{}", "2001:db8::{}"])
 @pytest.mark.parametrize("count", [5, 12])

@@ -133,6 +133,7 @@ def test_www_that_is_hosted_elsewhere_never_fails_the_check(response):
     assert len(sim.www_times) <= 5
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("response", [404, HANG])
 @pytest.mark.parametrize("name_count", [5, 30])
 def test_address_gets_one_refusal_a_minute_and_few_extra_requests(name_count, response):
@@ -199,6 +200,7 @@ def test_short_ban_does_not_end_a_failure_behind_the_redirect(status):
     assert sim.run(100, 502).ever_voted() == {DOWN}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("refusal", "has_followed"), [(400, False), (403, False), (405, False), (405, True)]
 )

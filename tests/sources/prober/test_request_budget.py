@@ -119,6 +119,7 @@ def test_usual_limiter_rejects_nothing_in_a_start_and_a_failure(new_limiter, nam
     assert not sim.rejection_counts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name_count", [8, 12, 60])
 @pytest.mark.parametrize("new_limiter", USUAL_LIMITERS + STRICT_LIMITERS)
 def test_limiter_neither_causes_nor_ends_a_failure(new_limiter, name_count):

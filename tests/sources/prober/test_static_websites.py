@@ -76,6 +76,7 @@ def restarted(name_count: int, application_count: int) -> MixedSim:
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name_count", "application_count"), MIXES)
 @pytest.mark.parametrize(
     ("moment", "outcome", "limit_s"),

@@ -199,6 +199,7 @@ def test_only_the_plain_get_counts_if_one_failure_decides():
     assert sim.run(100, query=404).ever_voted() == {UP}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_passed", [False, True])
 @pytest.mark.parametrize("check", [HTTPS, API])
 @pytest.mark.parametrize("refusal", [401, 403, 405])
@@ -211,6 +212,7 @@ def test_address_gets_one_refusal_in_eleven_minutes(refusal, check, has_passed):
     assert not sim.schedule.probes[sim.pages[0]].website.budget.limiter_status(sim.now)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_passed", [False, True])
 @pytest.mark.parametrize("name_count", [1, 30])
 def test_address_gets_two_bad_requests_in_eleven_minutes(name_count, has_passed):

@@ -63,6 +63,7 @@ async def test_next_leader_knows_the_last_owner_also_after_a_rename(
         assert STILL_CACHED in (await rig.run("drain", name)).sentences[-1]
 
 
+@pytest.mark.slow
 async def test_last_owner_is_stored_for_as_long_as_the_address_may_be_cached(
     autojump_clock: MockClock,
 ) -> None:
@@ -223,6 +224,7 @@ async def test_server_that_would_end_an_outage_must_not_stop(
         assert (await rig.advice()).startswith("do not stop: it is needed to end the outage of www")
 
 
+@pytest.mark.slow
 async def test_last_owner_is_kept_while_names_await_evaluation(autojump_clock: MockClock) -> None:
     async with leader(site("mail", MAIL1, MAIL2)) as rig:
         rig.has_views = False

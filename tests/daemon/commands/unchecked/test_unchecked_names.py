@@ -17,6 +17,8 @@ from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.records import RRsetKey
 from tests.daemon.commands.deploy_rig import WEB1, WEB2, DeployRig, leader, site
 
+pytestmark = pytest.mark.slow
+
 LABELS = [f"s{number:02}" for number in range(30)]
 LAST = LABELS[-1]
 CHECK_S = 2.0

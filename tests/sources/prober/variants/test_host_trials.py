@@ -100,6 +100,7 @@ def test_alternating_adds_no_requests():
     assert all(len(times) <= 103 for times in sim.start_times_by_monitor.values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("status", [400, 403, 404, 421])
 @pytest.mark.parametrize("other_status", [200, 403])
 def test_port_that_rejects_the_name_stays_up_and_earns_no_ban(status, other_status):
