@@ -68,6 +68,7 @@ def test_daemon_reloads_once_ready_after_sighup_during_startup(
         expect_log_then_stop(daemon, "ready: ", "the configuration was reloaded")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("argv", [("agent",), ("pki", "init")])
 def test_other_commands_exit_on_sighup(tmp_path: Path, argv: tuple[str, ...]) -> None:
     with start_process(tmp_path, FIRST_IMPORT, *argv) as process:

@@ -20,6 +20,8 @@ from dnslb.model.state.decision_settings import ProviderSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.healthy_setup import NAME, THREE_IPS, start_sim
 
+pytestmark = pytest.mark.slow
+
 FENCING_CAPABILITIES = Capabilities(fenced=True, marked=True, shared=True)
 EXAMPLE_NET_NAME = "www.example.net"
 FOREIGN_TOKEN = FencingToken("others", 9, 9, "x")

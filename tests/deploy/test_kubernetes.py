@@ -23,13 +23,14 @@ from tests.deploy.manifests import (
 from tests.system.kubernetes.kube_namespace import KubeNamespace
 from tests.system.upgrades.releases import PREVIOUS_RELEASE, extract_source
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(params=DEPLOYMENT_MODES)
 def manifests(request: pytest.FixtureRequest) -> list[Manifest]:
     return render_kustomize(request.param)
 
 
-@pytest.mark.slow
 def test_api_server_accepts_the_manifests(
     kube_namespace: KubeNamespace, manifests: list[Manifest]
 ) -> None:
@@ -37,7 +38,6 @@ def test_api_server_accepts_the_manifests(
     assert_accepted(kube_namespace, manifests)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("server_side", ["false", "true"])
 @pytest.mark.parametrize("mode", DEPLOYMENT_MODES)
 def test_manifests_apply_over_those_of_the_previous_release(
@@ -81,7 +81,6 @@ def test_api_server_accepts_each_manifest_file_on_its_own(
         assert_accepted(kube_namespace, parse_manifests((directory / name).read_text()))
 
 
-@pytest.mark.slow
 def test_admission_check_fails_for_unknown_fields_and_unrestricted_pods(
     kube_namespace: KubeNamespace,
 ) -> None:
@@ -97,7 +96,6 @@ def test_admission_check_fails_for_unknown_fields_and_unrestricted_pods(
         assert_accepted(kube_namespace, [bad_workload])
 
 
-@pytest.mark.slow
 def test_objects_share_one_namespace_and_every_selector_matches_the_pods(
     manifests: list[Manifest],
 ) -> None:
@@ -118,7 +116,6 @@ def test_objects_share_one_namespace_and_every_selector_matches_the_pods(
         assert selector.items() <= labels.items()
 
 
-@pytest.mark.slow
 def test_referenced_port_names_match_the_container_ports(manifests: list[Manifest]) -> None:
     pod = Pod(find_workload(manifests), "dnslb-0")
     port_names = {port["name"] for port in pod.container["ports"]}
@@ -130,7 +127,6 @@ def test_referenced_port_names_match_the_container_ports(manifests: list[Manifes
     assert used_ports == port_names
 
 
-@pytest.mark.slow
 def test_liveness_probe_matches_that_of_the_go_chart(manifests: list[Manifest]) -> None:
     """It is that chart's only probe. `test_guides.py` sends it to running pods."""
     assert Pod(find_workload(manifests), "dnslb-0").probe_target("livenessProbe") == (
@@ -139,7 +135,6 @@ def test_liveness_probe_matches_that_of_the_go_chart(manifests: list[Manifest]) 
     )
 
 
-@pytest.mark.slow
 def test_pods_are_confined_beyond_the_restricted_standard(manifests: list[Manifest]) -> None:
     """The API server checks the standard itself."""
     pod = Pod(find_workload(manifests), "dnslb-0")
@@ -153,7 +148,6 @@ def test_pods_are_confined_beyond_the_restricted_standard(manifests: list[Manife
     assert pod.spec["enableServiceLinks"] is False
 
 
-@pytest.mark.slow
 def test_role_grants_only_the_required_permissions() -> None:
     """These are exactly the permissions that `dnslb.election.kubernetes.client` documents."""
     role = find_manifest(render_kustomize("lease"), "Role")
@@ -178,7 +172,6 @@ def test_role_grants_only_the_required_permissions() -> None:
     assert Pod(find_workload(raft_objects), "dnslb-0").spec["automountServiceAccountToken"] is False
 
 
-@pytest.mark.slow
 def test_role_allows_the_lease_and_the_configmap_only(kube_namespace: KubeNamespace) -> None:
     for manifest in render_kustomize("lease"):
         if manifest["kind"] in ("ServiceAccount", "Role", "RoleBinding"):
@@ -224,7 +217,6 @@ def test_every_pod_is_a_first_member_at_its_raft_address() -> None:
     assert {environ["RAFT_FIRST_MEMBERS"] for environ in environs} == {expected}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("mode", [*DEPLOYMENT_MODES, "autodns"])
 def test_example_configurations_load_in_their_pods(mode: str, tmp_path: Path) -> None:
     """They use their pods' variables, with files at the paths that those name."""

@@ -13,6 +13,8 @@ from tests.decide.auto_check_servers import REFUSED_MESSAGE, auto_checked_balanc
 from tests.decide.controller_sim import ControllerSim, settings
 from tests.incidents.notifying_controller import NotifyingController
 
+pytestmark = pytest.mark.slow
+
 FIRST, LATER = "first.example.org", "later.example.org"
 A, B, C = "192.0.2.1", "192.0.2.2", "192.0.2.3"
 B6, C6 = "2001:db8::2", "2001:db8::3"
@@ -60,7 +62,6 @@ class FirstStart(NotifyingController):
         return [message for message in messages if message.startswith("firing failover blocked")]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("later_addresses", "delay_s", "page_count"),
     [((A, B6), 45, 0), ((A, B6), 110, 1), ((A, C6), 45, 1), ((B6,), 45, 1)],

@@ -10,6 +10,8 @@ from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import make_balancer, make_endpoint
 from tests.incidents.notifying_controller import NotifyingController
 
+pytestmark = pytest.mark.slow
+
 OLD, NEW, THIRD = "old.example.org", "new.example.org", "third.example.org"
 A, B, IP_C = (f"192.0.2.{n}" for n in range(1, 4))
 A6, B6 = "2001:db8::1", "2001:db8::2"

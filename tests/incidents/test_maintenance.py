@@ -14,6 +14,8 @@ from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint
 from tests.incidents.notifying_controller import NotifyingController
 
+pytestmark = pytest.mark.slow
+
 SHOP, BLOG = "shop.example.org", "blog.example.org"
 IPS = ("192.0.2.1", "192.0.2.2", "192.0.2.3")
 
@@ -65,7 +67,6 @@ def test_other_name_on_the_same_servers_pages(rig) -> None:
     assert {alert.subject for alert in incident.problems} == {BLOG}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("duration_s", [15, 100, 400])
 def test_open_page_of_the_same_servers_does_not_swallow_the_page_at_the_end(rig, duration_s):
     start_maintenance(rig.sim, 600)
@@ -165,7 +166,6 @@ def restart_during_downtime(ceiling: str, addresses=IPS, *, failed=IPS) -> Notif
     return rig
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("ceiling", ["info", "warning"])
 @pytest.mark.parametrize("addresses", [IPS, (*IPS, "[2001:db8::1]")])
 def test_capped_name_that_is_down_does_not_page_before_its_first_check(ceiling, addresses):

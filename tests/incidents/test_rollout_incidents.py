@@ -18,6 +18,8 @@ from dnslb.model.views.status import StatusAlert
 from dnslb.model.votes.health import LACKS_CHECK, Report
 from tests.decide.controller_sim import VOTE_BY_NAME, ControllerSim, make_balancer, settings
 
+pytestmark = pytest.mark.slow
+
 WWW, EXTRA = "www.example.org", "extra.example.org"
 A, B, IPV6 = "192.0.2.1", "192.0.2.2", "2001:db8::1"
 PEERS = ["a2", "a3"]

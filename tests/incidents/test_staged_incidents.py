@@ -19,6 +19,8 @@ from dnslb.model.state.decision_settings import GuardSettings
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 from tests.incidents.notifying_controller import NotifyingController
 
+pytestmark = pytest.mark.slow
+
 WWW, API = "www.example.org", "api.example.org"
 A, B, IP_C, IP_D = (f"192.0.2.{n}" for n in range(1, 5))
 
@@ -149,7 +151,6 @@ def test_page_does_not_wait_for_a_site_that_failed_earlier():
     assert notifier.collect_incidents(RESOLVE_S + 10) == [f"resolved outage ({WWW})"]
 
 
-@pytest.mark.slow
 def test_new_outage_pages_while_more_names_are_down_than_are_listed():
     lbs = [make_balancer(f"n{i:03}.example.org", A if i < 120 else B) for i in range(150)]
     notifier = NotifyingController(*lbs, make_balancer(WWW, IP_C))
@@ -163,7 +164,6 @@ def test_new_outage_pages_while_more_names_are_down_than_are_listed():
     assert notifier.collect_incidents(RESOLVE_S + 10) == []
 
 
-@pytest.mark.slow
 def test_alerts_that_the_status_only_counts_stay_in_their_incident_after_a_leader_change():
     lbs = [make_balancer(f"n{i:03}.example.org", A if i < 120 else B) for i in range(150)]
     notifier = NotifyingController(*lbs)
@@ -425,7 +425,6 @@ def test_title_omits_a_name_whose_withdrawal_is_not_held():
     assert notifier.collect_incidents(70) == [f"firing withdrawal held ({WWW})"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("failure_kind", ["temporary", "refused"])
 def test_provider_error_and_the_failovers_that_it_blocks_are_one_incident(failure_kind):
     notifier = NotifyingController(make_balancer(WWW, A, B), make_balancer(API, IP_C, IP_D))
@@ -489,7 +488,6 @@ def test_failover_and_recovery_are_reported_but_not_drains_or_new_endpoints():
     assert notifier.sim.dns(WWW) == (B, IP_C, IP_D)
 
 
-@pytest.mark.slow
 def test_many_failovers_share_one_message():
     notifier = NotifyingController(
         *(make_balancer(f"n{i:02}.example.org", A, B, IP_C) for i in range(30))
@@ -558,7 +556,6 @@ def test_removal_that_takes_a_name_down_pages_during_another_outage(should_resta
     assert notifier.collect_incidents(15) == [f"firing outage ({WWW})"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("api_addresses", [(IP_C, IP_D), (A, IP_D), (B,)])
 def test_endpoint_failure_that_becomes_an_outage_keeps_its_id(api_addresses):
     lbs = (make_balancer(WWW, A, B), make_balancer(API, *api_addresses))
@@ -575,7 +572,6 @@ def test_endpoint_failure_that_becomes_an_outage_keeps_its_id(api_addresses):
     assert notifier.collect_incidents(70) == [message.replace("firing", "resolved")]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_site_shared", [False, True])
 def test_warning_about_a_site_keeps_its_id_when_the_other_site_fails_later(is_site_shared):
     www_lb = make_balancer(WWW, site_endpoint("fra", A), site_endpoint("ams", B))
@@ -591,7 +587,6 @@ def test_warning_about_a_site_keeps_its_id_when_the_other_site_fails_later(is_si
     assert notifier.collect_incidents(70) == [f"resolved outage ({WWW})"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("site", ["", "fra"])
 def test_outage_that_began_as_a_warning_resolves_once_the_name_recovers(site):
     www_lb = make_balancer(WWW, site_endpoint(site, A), B)
@@ -666,7 +661,6 @@ def test_suspect_agent_has_not_recovered_while_it_has_no_vote():
     assert not unresolved_reason(sim.status, AlertKey("agent-suspect", "a1"), frozenset())
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("first_votes", "later_votes", "is_sent_again"),
     [
@@ -705,7 +699,6 @@ def test_page_without_a_majority_is_sent_again_when_the_remaining_agent_sees_a_f
     assert messages == ([first_page, second_page] if is_sent_again else [first_page])
 
 
-@pytest.mark.slow
 def test_quorum_that_is_lost_again_continues_its_incident():
     """At first the agents may only be restarting, which is no evidence of a recovery."""
     notifier = NotifyingController(make_balancer(WWW, A), report_max_age_s=20.0)
@@ -735,7 +728,6 @@ def test_page_resolves_while_the_name_stays_below_warn_below():
     assert notifier.collect_incidents(60) == [f"firing endpoint failure ({B} in {WWW})"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("durations_s", [(0, 0, 0, 0), (0, 0, 0, 30), (30, 0, 0, 0)])
 def test_repeated_outages_are_one_incident_while_they_recur(durations_s):
     notifier = NotifyingController(make_balancer(WWW, A))
@@ -751,7 +743,6 @@ def test_repeated_outages_are_one_incident_while_they_recur(durations_s):
     assert notifier.collect_incidents(100) == [f"resolved {title}"]
 
 
-@pytest.mark.slow
 def test_overload_of_shared_servers_is_one_page_even_if_it_becomes_an_outage():
     notifier = NotifyingController(make_balancer(WWW, A, B), make_balancer(API, A, B))
     messages = []

@@ -66,6 +66,7 @@ def assert_replays_without_secret(sim: ControllerSim, directory: Path) -> None:
     assert votes == {IP_1: "up", IP_2: "down"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["query", "argument", "send", "header"])
 def test_configured_secret_is_not_recorded(tmp_path: Path, place: str) -> None:
     def lb_with(name: str, secret: str) -> LoadBalancer:

@@ -257,6 +257,7 @@ def test_client_with_a_ca_trusts_only_that_ca(
     assert server.is_reached_by(client, server.files.ca)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", trust.TRUST_VARIABLES)
 @pytest.mark.parametrize("client", [curl_client, dnslb_client, requests_client, httpx_client])
 @pytest.mark.usefixtures("_configured_libraries")
@@ -374,6 +375,7 @@ async def test_aws_credentials_come_from_a_server_with_a_private_ca(
     assert found.access_key == AWS_CREDENTIALS["AccessKeyId"]
 
 
+@pytest.mark.slow
 def test_only_one_function_makes_client_contexts() -> None:
     makes_context = re.compile(
         r"SSLContext\((?!ssl\.PROTOCOL_TLS_SERVER)|create_\w+_context\b|load_default_certs"

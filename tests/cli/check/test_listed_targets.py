@@ -40,6 +40,7 @@ def check(tmp_path: Path, capsys: pytest.CaptureFixture[str]):
     return run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "table",
     [

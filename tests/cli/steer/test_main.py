@@ -78,6 +78,7 @@ def test_dry_run_writes_nothing(aws, action):
     assert {call.method for call in aws.calls} == {"GET"}
 
 
+@pytest.mark.slow
 def test_plan_shows_what_the_name_would_lose_and_the_warnings_about_its_pools(aws, capsys):
     aws.add(WWW, "AAAA", 60, ["2001:db8::1"], SetIdentifier="a", Weight=1, HealthCheckId="h1")
     assert steer("plan") == 0

@@ -38,6 +38,7 @@ async def test_only_page_checks_on_schedule_extend_the_timeout(
     assert timeout.cancelled_caught is not is_on_schedule
 
 
+@pytest.mark.slow
 async def test_plan_of_many_names_waits_for_a_slow_provider(nursery, autojump_clock):
     sim = many_names_sim().start()
     sim.vote_all("up")

@@ -41,6 +41,7 @@ def errors_of(loader: ConfigLoader, toml: str) -> str:
     return "\n".join((str(raised.value), *raised.value.warnings))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "setting",
     [

@@ -110,6 +110,7 @@ async def test_guessed_server_may_serve_another_view(autojump_clock, nursery, te
     assert leader.has_warned == warns
 
 
+@pytest.mark.slow
 async def test_server_that_works_through_many_zones_is_reported_only_for_the_rest(
     autojump_clock, nursery
 ):

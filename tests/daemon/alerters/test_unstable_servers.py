@@ -145,6 +145,7 @@ def test_warning_suggests_a_drain_of_the_whole_named_server():
     assert warning.next.endswith("dnslbctl drain web1 --reason unstable")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("other", "failure_count", "suggests_drain"),
     [(B, 1, True), (B, 2, False), ("2001:db8::1", 2, True)],

@@ -2,6 +2,7 @@
 
 import re
 
+import pytest
 import trio
 from trio.testing import MockClock
 
@@ -18,6 +19,7 @@ async def schedule(rig: DeployRig, start_wall: float, for_s: float = 3600) -> Co
     return await rig.run("drain", "web1", wait=False, **options)
 
 
+@pytest.mark.slow
 async def test_server_is_safe_to_stop_by_the_time_in_the_reply(autojump_clock: MockClock) -> None:
     async with leader(WWW, SLOW) as rig:
         now_wall = rig.sim.now.wall

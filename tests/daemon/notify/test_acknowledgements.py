@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+import pytest
 import trio
 from trio.testing import MockClock
 
@@ -19,6 +20,8 @@ from tests.daemon.notify.notifier_harness import (
     running_notifier,
 )
 from tests.fake_clock import FakeClock
+
+pytestmark = pytest.mark.slow
 
 REMINDING = replace(CONFIG, remind_every_s=60)
 PAGE_S = CRITICAL_DELAY_S + 2

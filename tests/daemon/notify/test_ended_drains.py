@@ -13,6 +13,7 @@ from tests.fake_clock import FakeClock
 A, B, C = (f"192.0.2.{n}" for n in (1, 2, 3))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("recovers", [False, True])
 @pytest.mark.parametrize("is_clean_stop", [False, True])
 async def test_report_outlasts_a_restart_and_is_sent_once(autojump_clock, is_clean_stop, recovers):

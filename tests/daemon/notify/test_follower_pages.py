@@ -19,6 +19,8 @@ from tests.daemon.notify.notifier_harness import (
     running_notifier,
 )
 
+pytestmark = pytest.mark.slow
+
 CHAT = Receiver(1, "chat", ("chat",))
 PAGER = Receiver(2, "pager", ("pager",), severity="critical")
 BOTH = NotifyConfig(to=(CHAT, PAGER))
@@ -103,7 +105,6 @@ async def test_copy_names_each_cause_of_the_page(autojump_clock):
     assert sorted(alert.subject for alert in copy.alerts) == ["api", "www"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("unreachable", [(), ("chat",), ("pager",)])
 async def test_follower_sends_nothing_if_a_receiver_has_the_page(autojump_clock, unreachable):
     async with outage(unreachable) as (leader, follower, _):

@@ -15,6 +15,8 @@ from tests.daemon.notify.notifier_harness import (
     running_notifier,
 )
 
+pytestmark = pytest.mark.slow
+
 CHAT = Receiver(1, "chat", ("chat",))
 PAGER = Receiver(2, "pager", ("pager",), severity="critical")
 BOTH = NotifyConfig(to=(CHAT, PAGER))

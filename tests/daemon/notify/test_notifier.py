@@ -449,6 +449,7 @@ def set_lasting_leader(member: NotifierHarness, *, exists: bool) -> None:
     member.status.set(replace(member.status.value, has_lasting_leader=exists))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("alert_key", [BLOCKED_KEY, ALL_DOWN_KEY])
 async def test_members_without_a_lasting_leader_report_failed_addresses_under_one_id(
     autojump_clock: MockClock, alert_key: tuple[str, str]

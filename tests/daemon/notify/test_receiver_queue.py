@@ -23,6 +23,8 @@ from tests.daemon.notify.notifier_harness import (
     running_notifier,
 )
 
+pytestmark = pytest.mark.slow
+
 PAGE_S = CRITICAL_DELAY_S + 2
 NO_ZONE_KEY = ("no-zone", "www")
 BOTH_STATES = ["firing", "resolved"]

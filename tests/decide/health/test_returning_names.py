@@ -40,6 +40,7 @@ def released_sim(sources=(FRA_SOURCE, AMS_SOURCE), declarations=(IN_FRA, IN_AMS)
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("absence", ["brief", "long", "restart"])
 def test_address_stays_if_its_source_declares_the_name_a_moment_later(absence):
     sim = released_sim()

@@ -42,6 +42,7 @@ def test_failed_server_leaves_its_unchecked_names_until_their_own_checks_pass(fa
     assert sim.dns(UNCHECKED) == (A, B)
 
 
+@pytest.mark.slow
 def test_failures_without_a_presumption_leave_unchecked_names_alone() -> None:
     sim = restarted()
     report(sim, websites(A, NAMES[:7], TIMEOUT) | websites(B, NAMES[:7]))

@@ -50,6 +50,7 @@ def test_host_name_drains_and_clears_its_address(sim: ControllerSim, subject: st
     assert settle(sim).dns(WWW) == (IP_1, IP_2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lb", [None, WWW])
 def test_drain_covers_the_old_and_the_new_address_of_the_host(
     sim: ControllerSim, lb: str | None

@@ -26,6 +26,8 @@ from dnslb.model.views.status import StatusAlert
 from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpoint, settings
 from tests.decide.migrated_overrides import copies_of, with_migrated
 
+pytestmark = pytest.mark.slow
+
 WWW, IP_1, IP_2, IP_3 = "www.example.org", "192.0.2.1", "192.0.2.2", "192.0.2.3"
 OLD_URL, NEW_URL, TLS_URL = f"http://{IP_2}:80/old", f"http://{IP_2}:8080/new", f"tcp://{IP_2}:443"
 CDN_HOST = "a.example.net."
@@ -90,7 +92,6 @@ type ApplyConfig = Callable[[ControllerSim, LoadBalancer], ControllerSim]
 for_reload_and_restart = pytest.mark.parametrize("change", [reload, restart_controller])
 
 
-@pytest.mark.slow
 @for_each_override_kind
 @for_reload_and_restart
 @pytest.mark.parametrize(
@@ -126,7 +127,6 @@ def test_force_up_stays_with_its_check() -> None:
     assert active_command_messages(sim.status)[0]["unmatched"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("subject", [IP_2, NEW_URL])
 def test_later_force_up_replaces_the_drain_of_an_earlier_check(subject: str) -> None:
     sim = start_sim(www_lb(OLD_URL))
@@ -201,7 +201,6 @@ def test_only_an_endpoint_without_its_own_check_shows_the_override() -> None:
     assert shown_override_subjects() == [OLD_URL, OLD_URL]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "checks_per_reload", [[[NEW_URL]], [[], [OLD_URL]], [[], [NEW_URL], [OLD_URL]]]
 )
@@ -214,7 +213,6 @@ def test_drain_of_the_same_server_has_no_last_resort(checks_per_reload: list[lis
     assert "address-reused" not in sim.alert_kinds()
 
 
-@pytest.mark.slow
 @for_reload_and_restart
 def test_address_that_returns_with_another_check_has_a_last_resort_and_a_warning(
     change: ApplyConfig,
@@ -285,7 +283,6 @@ def test_drained_address_that_is_removed_during_downtime_awaits_no_replacement()
     assert vote_and_settle(sim).dns(WWW) == (IP_1,)
 
 
-@pytest.mark.slow
 def test_last_resort_of_a_drained_site_raises_a_warning() -> None:
     sim = start_sim(www_lb(replace(make_endpoint(OLD_URL), site="fra")))
     assert sim.command("drain", "site:fra").ok
@@ -294,7 +291,6 @@ def test_last_resort_of_a_drained_site_raises_a_warning() -> None:
     assert active_command_messages(reload(sim, www_lb()).status)[0]["unmatched"]
 
 
-@pytest.mark.slow
 def test_source_that_has_not_answered_yet_is_not_an_absence() -> None:
     def discovering_lb(source_name: str, port: int) -> LoadBalancer:
         source = EndpointSource(source_name, (make_endpoint(f"tcp://{ANY_ADDRESS}:{port}"),))
@@ -309,7 +305,6 @@ def test_source_that_has_not_answered_yet_is_not_an_absence() -> None:
     assert vote_and_settle(sim).dns(WWW) == vote_and_settle(sim, IP_1).dns(WWW) == (IP_1,)
 
 
-@pytest.mark.slow
 def test_url_of_an_earlier_check_still_selects_the_override_of_a_cname_target() -> None:
     sim = start_sim(cname_lb(80))
     assert sim.command("force-down", "tcp://a.example.net:80").ok
@@ -333,7 +328,6 @@ def is_flagged_as_reused(sim: ControllerSim, address: str) -> bool:
     return override.has_last_resort
 
 
-@pytest.mark.slow
 @for_reload_and_restart
 @pytest.mark.parametrize(
     ("address", "lb_versions", "expects_warning"),
@@ -367,7 +361,6 @@ def test_override_stored_by_address_is_doubted_if_it_returns_with_another_check(
     )
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("subject", "lb_at_upgrade", "later_lb", "expects_warning"),
     [
@@ -389,7 +382,6 @@ def test_override_that_matched_nothing_at_the_upgrade_is_doubted_until_it_is_rep
     assert not is_flagged_as_reused(vote_and_settle(sim), old_override.target)
 
 
-@pytest.mark.slow
 def test_drain_of_a_bare_address_that_returns_with_a_check_has_a_last_resort() -> None:
     sim = start_sim(auto_check_lb())
     assert sim.command("drain", IP_2).ok
@@ -414,7 +406,6 @@ def test_force_up_stored_by_address_stays_with_its_check(
     assert override_of(reload(sim, old_lb), address) is not None
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "initial_lb", [www_lb(OLD_URL), auto_check_lb()], ids=["explicit", "auto-detected"]
 )

@@ -12,6 +12,8 @@ from dnslb.model.checks.monitor import Monitor
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.dual_stack import NAME, critical_kinds, endpoints_of, published
 
+pytestmark = pytest.mark.slow
+
 A, B, PAGE, A6 = "192.0.2.1", "192.0.2.2", "198.51.100.9", "2001:db8::1"
 TIMEOUT, REFUSED, ERROR = Reason("timeout"), Reason("refused"), Reason("status", status=502)
 POLICY = {"when_all_down": "fallback", "fallback": (PAGE,)}
@@ -44,7 +46,6 @@ def start(*addresses: str, others=(), **options) -> ReasonSim:
     return sim
 
 
-@pytest.mark.slow
 def test_fallback_stays_out_from_the_loss_of_the_uplink_to_its_return() -> None:
     sim = start(A, B)
     sim.fail({A: TIMEOUT, B: TIMEOUT}, 4)
@@ -58,7 +59,6 @@ def test_fallback_stays_out_from_the_loss_of_the_uplink_to_its_return() -> None:
     assert published(sim) == (PAGE,)
 
 
-@pytest.mark.slow
 def test_fallback_stays_out_while_a_firewall_refuses_all_connections() -> None:
     sim = start(A, B)
     sim.fail({A: REFUSED, B: REFUSED}, 2)

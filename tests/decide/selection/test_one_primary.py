@@ -57,6 +57,7 @@ def restart(sim: ControllerSim) -> ControllerSim:
     return ControllerSim(sim.settings, records=sim.records, state=state, now=sim.now).start()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 @pytest.mark.parametrize("standby_priority", [0, 1])
 @pytest.mark.parametrize(

@@ -24,6 +24,8 @@ from tests.decide.auto_check_servers import (
 )
 from tests.decide.controller_sim import ControllerSim, settings
 
+pytestmark = pytest.mark.slow
+
 A, B, C, ANCHOR = "192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.9"
 A6, B6 = "2001:db8::1", "2001:db8::2"
 EQUALS = {A: 0, B: 0, C: 0}
@@ -87,7 +89,6 @@ def alerts(sim: ControllerSim, severity: str = "critical") -> list[str]:
     return [alert.kind for alert in sim.status.attention if alert.severity == severity]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_first_start", [True, False])
 def test_waiting_raises_no_alert_until_the_checks_are_overdue(is_first_start: bool) -> None:
     sim = first_start() if is_first_start else restarted()
@@ -99,7 +100,6 @@ def test_waiting_raises_no_alert_until_the_checks_are_overdue(is_first_start: bo
     assert not sim.status.loadbalancers[WWW].awaits_page_checks
 
 
-@pytest.mark.slow
 def test_failed_server_leaves_once_a_majority_agrees() -> None:
     sim = restarted()
     report_ports(sim, C, agents=slice(1))
@@ -117,7 +117,6 @@ def test_pending_vote_of_an_older_agent_prevents_no_failover() -> None:
     assert sim.dns(WWW) == (A, B)
 
 
-@pytest.mark.slow
 def test_standby_is_published_only_when_the_primary_fails() -> None:
     sim = restarted(STANDBYS)
     report_ports(sim, seconds=30)
@@ -184,7 +183,6 @@ def test_open_port_does_not_bring_back_a_failed_page() -> None:
     assert sim.dns(WWW) == (C,)
 
 
-@pytest.mark.slow
 def test_address_that_never_passed_is_no_alternative_and_the_failure_pages() -> None:
     sim = restarted({A: 0, B: 1}, never_passed=(B,))
     report_ports(sim, A, seconds=35)
@@ -207,7 +205,6 @@ def test_page_that_cannot_be_checked_is_not_pending(reason: Reason) -> None:
     assert not sim.status.loadbalancers[WWW].awaits_page_checks
 
 
-@pytest.mark.slow
 def test_open_ports_do_not_end_a_total_outage() -> None:
     sim = restarted(failed=(A, B, C))
     report_ports(sim, C, seconds=60)
@@ -224,7 +221,6 @@ def test_alternative_resolves_no_incident_and_makes_no_drain_safe() -> None:
     assert not sim.command("drain", A).ok
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "key",
     [
@@ -258,7 +254,6 @@ def test_agents_without_anchors_withdraw_nothing() -> None:
     assert sim.dns(WWW) == (A, B)
 
 
-@pytest.mark.slow
 def test_guard_still_holds_the_withdrawal() -> None:
     sim = restarted(guard=replace(settings().guard, max_withdraw_total=0.0, total_from=1))
     report_ports(sim, C, seconds=35)
@@ -283,7 +278,6 @@ def test_failure_without_an_alternative_warns_at_once() -> None:
     assert "unknown" in alerts(sim, "warning")
 
 
-@pytest.mark.slow
 def test_down_vote_without_a_majority_is_reported_while_pages_are_pending() -> None:
     sim = restarted()
     for _ in range(35):
@@ -293,7 +287,6 @@ def test_down_vote_without_a_majority_is_reported_while_pages_are_pending() -> N
     assert "possibly-down" in alerts(sim, "warning")
 
 
-@pytest.mark.slow
 def test_stuck_write_pages_in_time() -> None:
     sim = restarted()
     sim.holds_writes = True
@@ -301,7 +294,6 @@ def test_stuck_write_pages_in_time() -> None:
     assert "failover-blocked" in alerts(sim)
 
 
-@pytest.mark.slow
 def test_detected_checks_share_a_commit_until_an_address_fails() -> None:
     first, second, *others = [f"n{number}.example.org" for number in range(200)]
     lbs = [auto_checked_balancer(A, B, name=name) for name in (first, second, *others)]
@@ -342,7 +334,6 @@ def report_first_server(sim: ControllerSim, https: str, http: str, *, seconds: i
         sim.wait(1, keep_fresh=False)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("https", "http", "protocol"),
     [
@@ -361,7 +352,6 @@ def test_restart_between_detection_checks_does_not_weaken_the_check(
     assert sim.state.auto_checks[WWW].check.protocol == protocol
 
 
-@pytest.mark.slow
 def test_wait_for_a_server_without_https_pages_nobody() -> None:
     sim = first_start()
     sim.publish(WWW, A, B, C)

@@ -12,6 +12,8 @@ from dnslb.model.operator_commands import CommandKind
 from dnslb.model.votes.health import DOWN, PRESUMED_DOWN, UP, Report
 from tests.decide.controller_sim import ControllerSim, settings
 
+pytestmark = pytest.mark.slow
+
 WWW = "www.example.org"
 A, B, B6 = "192.0.2.1", "192.0.2.2", "2001:db8::2"
 TIMEOUT = Reason("timeout")

@@ -13,6 +13,8 @@ from dnslb.model.votes.health import DOWN, UNKNOWN
 from tests.decide.controller_sim import ControllerSim, make_balancer, settings
 from tests.decide.dual_stack import NAME, critical_kinds, endpoints_of, published
 
+pytestmark = pytest.mark.slow
+
 A, B, C = (f"192.0.2.{i}" for i in (1, 2, 3))
 A6, B6, C6 = (f"2001:db8::{i}" for i in (1, 2, 3))
 SERVER_NAMES = ((A, "a"), (A6, "a"), (B, "b"), (B6, "b"), (C, "c"), (C6, "c"))
@@ -63,7 +65,6 @@ def restart(sim: NoIpv6Sim) -> NoIpv6Sim:
     return new_sim
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("should_restart", [False, True])
 def test_address_leaves_and_returns_with_its_server(should_restart: bool) -> None:
     sim = start([A, B, A6, B6])
@@ -88,7 +89,6 @@ def test_address_is_never_published_for_the_first_time() -> None:
     assert published(sim) == (A, B, B6)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name_count", [1, 6])
 @pytest.mark.parametrize("should_restart", [False, True])
 def test_unpaired_addresses_leave_while_one_may_have_failed(
@@ -126,7 +126,6 @@ def test_unpaired_addresses_stay_and_page_if_the_failed_server_may_have_none() -
     assert (published(sim), critical_kinds(sim)) == ((A, B, A6, B6), {"degraded"})
 
 
-@pytest.mark.slow
 def test_unpaired_addresses_stay_when_a_standby_fails() -> None:
     sim = start([A, B, A6, B6], [C], server_names=())
     sim.report({C: "down"}, 60)
@@ -147,7 +146,6 @@ def test_unpaired_address_stays_when_a_server_is_drained_in_both_families_and_st
     assert published(sim) == (B, B6)
 
 
-@pytest.mark.slow
 def test_unpaired_addresses_stay_in_a_total_outage() -> None:
     sim = start([A, B, A6, B6], server_names=())
     sim.report({A: "down"})
@@ -166,7 +164,6 @@ def test_address_returns_after_a_drain_of_its_server() -> None:
     assert published(sim) == (A, B, A6, B6)
 
 
-@pytest.mark.slow
 def test_deleted_aaaa_record_returns_in_a_failback_after_a_restart() -> None:
     sim = start([A, A6], [B, B6], in_dns=(A, A6))
     sim.report({A: "down"}, 20)
@@ -202,7 +199,6 @@ def test_agent_that_has_ipv6_overrules_the_server() -> None:
     assert published(sim) == (A, B, B6)
 
 
-@pytest.mark.slow
 def test_address_that_has_failed_its_own_check_does_not_return_unchecked() -> None:
     sim = start([A, B, A6, B6])
     sim.report({A6: "down"})

@@ -25,6 +25,8 @@ from tests.decide.state.detection_setup import (
     warnings,
 )
 
+pytestmark = pytest.mark.slow
+
 PAGE = f"{UNTRUSTED}200"
 WITH_PANEL = (PAGE, "200")
 BROKEN = (PAGE, "502")
@@ -51,7 +53,6 @@ def sim(request):
     return sim
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("failed", [BROKEN, (f"{UNTRUSTED}502", "200"), ONLY_HTTP])
 def test_failure_over_either_protocol_withdraws_the_server(sim, failed):
     assert respond(sim, failed, WITH_PANEL, 60) == HTTP_AND_HTTPS
@@ -60,21 +61,18 @@ def test_failure_over_either_protocol_withdraws_the_server(sim, failed):
     assert sim.dns(WWW) == (A, B)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("http", ["502", REFUSED_MESSAGE])
 def test_panel_does_not_end_an_outage_of_all_servers(sim, http):
     assert respond(sim, (PAGE, http), seconds=120) == HTTP_AND_HTTPS
     assert sim.status.loadbalancers[WWW].state == "down"
 
 
-@pytest.mark.slow
 def test_warning_says_how_to_check_only_http(sim):
     [warning] = warnings(sim)
     assert "without verifying the certificate" in warning.sentence
     assert "http://ADDRESS/" in warning.next
 
 
-@pytest.mark.slow
 def test_learn_does_not_return_a_broken_server(sim):
     respond(sim, BROKEN, WITH_PANEL, 10)
     assert sim.command("learn", WWW).ok
@@ -84,7 +82,6 @@ def test_learn_does_not_return_a_broken_server(sim):
         sim.wait(2, keep_fresh=False)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("responses", "learned"), [(ONLY_HTTP, HTTP), ((PAGE, REFUSED_MESSAGE), UNVERIFIED_HTTPS)]
 )
@@ -148,7 +145,6 @@ def test_http_is_not_added_while_a_server_does_not_serve_the_page(http):
     assert sim.dns(WWW) == (A, B)
 
 
-@pytest.mark.slow
 def test_brief_listener_on_port_80_is_not_added():
     sim = start(StoredAutoCheck(UNVERIFIED_HTTPS, (A, B), usual_statuses=()))
     for _ in range(3):
@@ -162,7 +158,6 @@ def test_http_that_redirects_to_https_is_no_longer_requested():
     assert checked_protocols(sim) == {"https"}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("before", [ONLY_HTTP, WITH_PANEL])
 def test_website_that_starts_to_redirect_moves_to_unverified_https(before):
     sim = start()
@@ -172,13 +167,11 @@ def test_website_that_starts_to_redirect_moves_to_unverified_https(before):
     assert sim.dns(WWW) == (A, B)
 
 
-@pytest.mark.slow
 def test_brief_redirect_to_the_panel_does_not_end_the_http_check():
     sim = start()
     respond(sim, WITH_PANEL, seconds=200)
     assert respond(sim, REDIRECTING, seconds=100) == HTTP_AND_HTTPS
 
 
-@pytest.mark.slow
 def test_trusted_certificates_move_the_check_to_https(sim):
     assert respond(sim, BOTH) == HTTPS

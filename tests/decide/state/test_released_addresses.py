@@ -7,6 +7,7 @@ from tests.decide.controller_sim import make_balancer
 from tests.decide.overrides.harness import API, IP_1, IP_2, IP_3, WWW, reload, restart, start
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("other_lbs", [(), (make_balancer(API, IP_3),)], ids=["alone", "beside"])
 @pytest.mark.parametrize(("delete", "addresses"), [(False, [IP_2]), (True, [IP_1, IP_2])])
 def test_withdrawn_addresses_survive_a_restart(

@@ -17,6 +17,8 @@ from tests.decide.controller_sim import ControllerSim, make_balancer, make_endpo
 from tests.decide.migrated_overrides import copies_of, with_migrated
 from tests.decide.state.discovery_setup import discover_addresses, discovering_balancer
 
+pytestmark = pytest.mark.slow
+
 ZONE, WWW = "example.org", "www.example.org"
 ALL_IPS = ("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.4")
 FENCING_CAPABILITIES = Capabilities(fenced=True, marked=True, shared=True)
@@ -114,7 +116,6 @@ def test_zone_that_starts_with_two_providers_qualifies_every_name() -> None:
     }
 
 
-@pytest.mark.slow
 @each_transition
 @pytest.mark.parametrize(
     "providers",
@@ -133,7 +134,6 @@ def test_added_provider_leaves_the_state_of_the_existing_one_unchanged(
     assert [c.key.name for c in sim.status.changes if c.state == "held"] == [f"{WWW}@in"]
 
 
-@pytest.mark.slow
 @each_transition
 @pytest.mark.parametrize(
     "make_sim",
@@ -192,7 +192,6 @@ def test_drains_and_held_changes_stay_with_their_provider(
         assert set(ALL_IPS) - set(sim.dns(name)) == {ALL_IPS[0 if provider == "out" else 1]}
 
 
-@pytest.mark.slow
 @each_transition
 def test_readded_provider_keeps_its_drains_and_record_ownership(change: Transition) -> None:
     sim = sim_with_added_provider()
@@ -203,7 +202,6 @@ def test_readded_provider_keeps_its_drains_and_record_ownership(change: Transiti
     assert (sim.dns(WWW), sim.held_ids()) == (ALL_IPS[2:], [])
 
 
-@pytest.mark.slow
 @each_transition
 def test_a_pause_stays_with_its_provider(change: Transition) -> None:
     sim = sim_with_added_provider()
@@ -250,7 +248,6 @@ def released_alert_subjects(sim: ControllerSim) -> list[str]:
     return [alert.subject for alert in alerts]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("change", [reload, restart])
 @pytest.mark.parametrize(
     ("stages", "abandoned_name"),
@@ -282,7 +279,6 @@ def test_records_at_a_removed_provider_are_reported_until_they_are_released(
     assert released_alert_subjects(vote_and_wait(restart(sim, *stages[-1]))) == []
 
 
-@pytest.mark.slow
 @each_transition
 def test_restored_provider_ends_the_warning_about_its_records(change: Transition) -> None:
     sim = vote_and_wait(reload(start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER), EXTERNAL_PROVIDER))
@@ -295,7 +291,6 @@ def test_renamed_provider_abandons_nothing() -> None:
     assert released_alert_subjects(vote_and_wait(sim)) == []
 
 
-@pytest.mark.slow
 @each_transition
 def test_added_provider_does_not_publish_a_drained_server(change: Transition) -> None:
     sim = start_sim(EXTERNAL_PROVIDER)
@@ -363,7 +358,6 @@ def test_drain_of_one_view_address_is_inherited_for_that_address_only() -> None:
 each_removal_method = pytest.mark.parametrize("leave", [reload, restart, hand_over])
 
 
-@pytest.mark.slow
 @each_removal_method
 @each_transition
 def test_readded_provider_inherits_drains_created_while_it_was_removed(
@@ -379,7 +373,6 @@ def test_readded_provider_inherits_drains_created_while_it_was_removed(
     assert {lb for lb, _ in sim.state.operator.overrides} == {f"{WWW}@out", f"{WWW}@in"}
 
 
-@pytest.mark.slow
 @each_removal_method
 @each_transition
 def test_readded_provider_does_not_inherit_drains_that_excluded_it(
@@ -397,7 +390,6 @@ def test_readded_provider_does_not_inherit_drains_that_excluded_it(
     assert (sim.dns(f"{WWW}@out"), sim.dns(f"{WWW}@in")) == (ALL_IPS[1:], ALL_IPS)
 
 
-@pytest.mark.slow
 @each_transition
 def test_newer_drain_replaces_the_force_up_of_a_provider_that_was_removed(
     change: Transition,
@@ -411,7 +403,6 @@ def test_newer_drain_replaces_the_force_up_of_a_provider_that_was_removed(
     )
 
 
-@pytest.mark.slow
 @each_transition
 def test_cleared_drain_is_not_inherited_again_before_the_first_write(change: Transition) -> None:
     sim = start_sim(EXTERNAL_PROVIDER)
@@ -442,7 +433,6 @@ def test_inherited_drain_can_be_cleared_before_it_is_stored() -> None:
     assert (vote_and_wait(sim).dns(WWW), sim.dns(f"{WWW}@in")) == (ALL_IPS[1:], ALL_IPS)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("providers", "internal_ips"),
     [((EXTERNAL_PROVIDER,), ALL_IPS[1:]), ((EXTERNAL_PROVIDER, INTERNAL_PROVIDER), ALL_IPS)],
@@ -460,7 +450,6 @@ def test_drain_of_an_older_release_extends_only_to_a_provider_absent_at_the_upgr
     assert sim.dns(f"{WWW}@in") == internal_ips
 
 
-@pytest.mark.slow
 def test_advice_for_a_stale_override_clears_it_at_its_provider_only() -> None:
     sim = sim_with_added_provider()
     assert sim.command("force-down", ALL_IPS[0], lb=f"{WWW}@out").ok
@@ -518,7 +507,6 @@ def test_state_without_locations_grants_no_ownership_but_drains_at_both_provider
     assert (sim.dns(f"{WWW}@out"), sim.dns(f"{WWW}@in")) == (ALL_IPS[1:], ("198.51.100.9",))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("name", ["", "renamed"])
 def test_renaming_a_provider_does_not_republish_a_drained_server(name: str) -> None:
     sim = sim_with_added_provider()
@@ -533,7 +521,6 @@ def test_renaming_a_provider_does_not_republish_a_drained_server(name: str) -> N
     assert sim.status.released_names == (WWW if name else f"{WWW}@out",)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("only_provider", ["", "in"])
 def test_command_with_an_unqualified_name_applies_to_all_its_providers(only_provider: str) -> None:
     sim = start_sim(EXTERNAL_PROVIDER, INTERNAL_PROVIDER, only_provider=only_provider)
@@ -553,7 +540,6 @@ def test_command_with_an_unqualified_name_applies_to_all_its_providers(only_prov
     assert {sim.dns(name) for name in lb_names} == {ALL_IPS}
 
 
-@pytest.mark.slow
 def test_command_can_target_only_the_provider_with_unqualified_names() -> None:
     sim = sim_with_added_provider()
     assert sim.command("drain", ALL_IPS[0], lb=WWW).ok
@@ -573,7 +559,6 @@ def test_command_for_a_provider_that_lacks_the_name_is_refused() -> None:
     assert not sim.command("drain", ALL_IPS[0], lb=f"{WWW}@nowhere").ok
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "providers",
     [(EXTERNAL_PROVIDER, INTERNAL_PROVIDER), (INTERNAL_PROVIDER,)],

@@ -36,6 +36,7 @@ def server_fails_later(server_names=()):
     return sim
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("server_names", [(), ((A, "web1"), (B, "web2"))])
 def test_status_counts_from_the_failure_of_the_whole_server(tmp_path, cli, server_names):
     with serving(server_fails_later(server_names), tmp_path / "s") as served:

@@ -17,6 +17,8 @@ from dnslbctl.text.output import Terminal
 from tests.dnslbctl.shared_servers import labelled_names, serving
 from tests.doubles.forecasts import forecast_in
 
+pytestmark = pytest.mark.slow
+
 NAME, OTHER = "n001.example.org", "n002.example.org"
 NEW_WINDOW = ("--reason", "upgrade", "--for", "2h")
 

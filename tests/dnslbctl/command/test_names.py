@@ -14,6 +14,8 @@ from tests.decide.overrides.harness import reload
 from tests.dnslbctl.shared_servers import MACHINES, labelled_names, named_servers, serving
 from tests.doubles.operations import NOW_WALL
 
+pytestmark = pytest.mark.slow
+
 DAY_S = 86_400
 
 

@@ -205,6 +205,7 @@ def test_flapping_address_is_reported():
     assert flapping_message(sim.status) == {"addresses": 1, "servers": 1, "name": WWW, "address": A}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name_count", [2, 40])
 def test_advice_for_several_names_behind_a_drain_restores_them_all(name_count):
     names = [f"n{index}.example.org" for index in range(name_count)]

@@ -21,6 +21,8 @@ from tests.election.kubernetes.state_store_harness import FakeAlerts
 from tests.election.stored.record import release_dir
 from tests.system.kubernetes.kube_namespace import KubeNamespace, KubeObject, shipped_rbac_rules
 
+pytestmark = pytest.mark.slow
+
 NAME, NONCE = "dnslb", "n1"
 RULES_WITHOUT_CREATE = [rule for rule in shipped_rbac_rules() if "create" not in rule["verbs"]]
 

@@ -72,6 +72,7 @@ def test_flaps_are_dropped_before_timers() -> None:
     assert store_and_load(state) == with_flaps(state, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flap_count", [0, 3, TOO_MANY])
 def test_timers_are_dropped_if_dropping_flaps_is_not_enough(flap_count: int) -> None:
     state = with_timers(with_flaps(BASE_STATE, flap_count), TOO_MANY)

@@ -27,6 +27,8 @@ from dnslb.model.state.stored_state import State
 from tests.election.migration.earlier_documents import COMMAND_VERSION, raft_command, state_file
 from tests.election.stored.record import extract, release_dir
 
+pytestmark = pytest.mark.slow
+
 RECORDING = release_dir("0.12.0")
 WRONG_VALUES = (None, 7, "x", [], [7], {"x": 7})
 
@@ -67,7 +69,6 @@ def count_refusals(attempts: Iterable[Callable[[], State]], *errors: type[Except
     return count
 
 
-@pytest.mark.slow
 def test_damaged_state_file_is_refused(tmp_path: Path) -> None:
     content = json.loads(extract(RECORDING, "snapshot.json", tmp_path).read_bytes())["content"]
     # One table at a time is much faster.

@@ -190,6 +190,7 @@ async def test_conversion_precedes_every_change_and_happens_once(
         assert kinds_of_new_commands(leader) == [*release.conversion, "rows", "rows"]
 
 
+@pytest.mark.slow
 @from_each_release
 async def test_rollback_file_has_the_last_state_of_the_earlier_release(
     autojump_clock, tmp_path: Path, release: OldRelease

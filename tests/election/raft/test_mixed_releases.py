@@ -14,6 +14,8 @@ from dnslb.errors import CommandRefused
 from tests.election.raft.commands import propose_pause
 from tests.election.raft.daemons import RaftCluster, RaftDaemon, raft_cluster
 
+pytestmark = pytest.mark.slow
+
 
 async def upgrade(cluster: RaftCluster, name: str) -> RaftDaemon:
     """Restart a member with the next command version, and wait for its next alert update."""

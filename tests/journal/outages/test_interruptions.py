@@ -28,6 +28,8 @@ from tests.journal.outages.reports import (
 )
 from tests.journal.recorded import MemberPair, restart_sim
 
+pytestmark = pytest.mark.slow
+
 REFUSED = "connection refused"
 
 

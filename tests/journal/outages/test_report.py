@@ -30,6 +30,8 @@ from tests.journal.outages.reports import (
 )
 from tests.journal.recorded import attach_recorder, restart_sim, run_random_faults
 
+pytestmark = pytest.mark.slow
+
 REFUSED = "connection refused"
 START_WALL = ControllerSim(settings()).now.wall
 A6 = "2001:db8::1"
@@ -215,7 +217,6 @@ async def test_replica_has_no_outage(journal) -> None:
         assert outages_in(await report_of(sim, journal, kind=kind)) == []
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_totals_equal_those_of_availability_even_after_the_journal_expires(
     journal, seed

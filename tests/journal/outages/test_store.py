@@ -29,6 +29,8 @@ from tests.journal.outages.reports import (
 from tests.journal.recorded import restart_sim
 from tests.providers.alert_recorder import AlertRecorder
 
+pytestmark = pytest.mark.slow
+
 STORED_DIR = Path(__file__).parent.parent / "stored"
 
 
@@ -100,7 +102,6 @@ def run_in_months(journal: Path, months: list[Month]):
     return sim
 
 
-@pytest.mark.slow
 async def test_thirteen_full_months_are_kept(journal) -> None:
     sim = run_in_months(journal, [Month(2026, 1).plus(count) for count in range(16)])
     names = [path.stem for path in month_paths(journal)]
@@ -113,7 +114,6 @@ def test_clock_that_is_years_ahead_does_not_delete_the_history(journal) -> None:
     assert [path.stem for path in month_paths(journal)] == ["2026-01", "2026-02", "2058-01"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("replacement", [[b'{"source": 1'], [b"\xff"], []])
 async def test_damaged_line_is_reported_and_is_not_uptime(journal, replacement) -> None:
     sim = record_outages(journal, 10, 20, 30)

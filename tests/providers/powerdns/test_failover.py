@@ -26,6 +26,8 @@ from tests.providers.powerdns.harness import (
 )
 from tests.system.servers.pdns import Pdns, make_api_rrset, pdns, pdns_server, start_pdns
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["pdns", "pdns_server"]
 API_NAME = f"api.{ZONE}"
 NAMES = frozenset({WWW})
@@ -87,7 +89,6 @@ def pdns_without_rectify_or_notify(tmp_path_factory: pytest.TempPathFactory) -> 
 # ------------------------------------------------------------------------------------ secondaries
 
 
-@pytest.mark.slow
 async def test_write_to_primary_zone_sends_notify(pdns: Pdns) -> None:
     with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as secondary_socket:
         await secondary_socket.bind(("127.0.0.1", 0))
@@ -189,7 +190,6 @@ async def test_presigned_zone_is_refused(
         await provider(url).read(ZONE, NAMES)
 
 
-@pytest.mark.slow
 async def test_key_limited_to_the_records_of_a_zone_can_fail_over(
     pdns: Pdns, nursery: trio.Nursery
 ) -> None:
@@ -225,7 +225,6 @@ async def test_disabled_standby_is_enabled_only_while_published(
     assert pdns.records(ZONE)[key] == (60, [f"#{standby_ip}", primary_ip])
 
 
-@pytest.mark.slow
 async def test_comments_survive_the_deletion_of_the_last_record(pdns: Pdns) -> None:
     comments = [{"content": "ticket 17", "account": "ops", "modified_at": 1_700_000_000}]
     pdns.add_zone(ZONE, WWW_RRSET | {"comments": comments}, MARKER_RRSET)
@@ -237,7 +236,6 @@ async def test_comments_survive_the_deletion_of_the_last_record(pdns: Pdns) -> N
     assert rrset["comments"] == comments
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("corrupt_name", [f"other.{ZONE}", ZONE])
 async def test_malformed_record_at_another_name_blocks_nothing_and_disabled_records_stay(
     pdns: Pdns, corrupt_name: str
@@ -253,7 +251,6 @@ async def test_malformed_record_at_another_name_blocks_nothing_and_disabled_reco
     assert pdns.records(ZONE)[WWW, "A"] == (60, ["#192.0.2.9", "192.0.2.1"])
 
 
-@pytest.mark.slow
 async def test_malformed_address_blocks_only_its_name_and_is_not_read_as_absent(pdns: Pdns) -> None:
     pdns.add_zone(ZONE, WWW_RRSET, MARKER_RRSET)
     store_invalid_record(pdns, API_NAME, "A")
@@ -265,7 +262,6 @@ async def test_malformed_address_blocks_only_its_name_and_is_not_read_as_absent(
     await write_rrset(dns_provider, OLD_RRSET, NEW_RRSET)
 
 
-@pytest.mark.slow
 async def test_reading_by_name_finds_wildcards_and_delegations(pdns: Pdns) -> None:
     wildcard = make_api_rrset(f"*.{ZONE}", "MX", "10 mail.example.net.")
     pdns.add_zone(
@@ -309,7 +305,6 @@ async def test_version_5_is_read_by_name_with_the_marker_last(
     assert queries[-1] == f"rrset_name=_dnslb.{ZONE}."
 
 
-@pytest.mark.slow
 async def test_name_in_a_zone_variant_is_not_ready_but_still_written(
     pdns: Pdns, nursery: trio.Nursery
 ) -> None:
@@ -332,7 +327,6 @@ async def test_name_in_a_zone_variant_is_not_ready_but_still_written(
     await write_rrset(dns_provider, OLD_RRSET, NEW_RRSET)
 
 
-@pytest.mark.slow
 async def test_closed_connection_names_webserver_allow_from(nursery: trio.Nursery) -> None:
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     nursery.start_soon(trio.serve_listeners, trio.SocketStream.aclose, [listener])

@@ -8,6 +8,8 @@ from dnslb.sources.prober.scheduling.limits import HANDSHAKES_MAX
 from tests.sources.prober.hosting_sim import TURN_S, Application, HostingSim
 from tests.sources.prober.schedule_sim import monitor_list
 
+pytestmark = pytest.mark.slow
+
 
 def started() -> HostingSim:
     return HostingSim(name_count=100).started()
@@ -197,7 +199,6 @@ def test_first_round_is_not_slowed_down_by_a_cpu_shortage_while_it_waits() -> No
     assert sim.is_report_complete()
 
 
-@pytest.mark.slow
 def test_forced_rechecks_have_the_pace_of_a_first_start() -> None:
     sim = HostingSim(name_count=900, interval_s=1280.0).started().run(5)
     for page in sim.pages:

@@ -9,6 +9,8 @@ from dnslb.model.votes.health import UP
 from dnslb.sources.prober.result import PASS_RESULT
 from tests.sources.prober.hosting_sim import A, B, HostingSim
 
+pytestmark = pytest.mark.slow
+
 A6, B6 = "2001:db8::1", "2001:db8::2"
 
 

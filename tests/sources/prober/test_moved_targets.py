@@ -91,6 +91,7 @@ async def test_move_is_found_when_the_cached_addresses_expire(autojump_clock):
     assert await agent.causes(20) == {"moved"}
 
 
+@pytest.mark.slow
 async def test_long_outage_causes_few_lookups(autojump_clock):
     agent = Agent(LookupResult((A,)))
     await agent.causes(1500)

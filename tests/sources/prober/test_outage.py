@@ -359,6 +359,7 @@ def test_requests_left_over_from_a_hang_keep_no_page_down(page_s: float, fall: i
             assert sim.run(1).reported(sim.pages) == {UP}, hang_s
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("fall", "vote_state"), [(1, "up"), (2, "up-failing")])
 def test_page_that_still_hangs_after_its_server_has_recovered_is_withdrawn_again(
     fall: int, vote_state: str

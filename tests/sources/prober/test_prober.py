@@ -176,6 +176,7 @@ async def test_requested_recheck_returns_when_new_checks_have_decided(
                 await harness.report_event.wait()
 
 
+@pytest.mark.slow
 async def test_mass_failure_is_reported_at_limited_rate(autojump_clock: MockClock) -> None:
     monitors = [tcp_monitor(n, fall=1) for n in range(1, 1001)]
     harness = ProberHarness(*monitors)
@@ -332,6 +333,7 @@ async def test_a_stall_while_checks_are_started_is_noticed(mock_clock: MockClock
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_votes_become_unknown_without_recent_check(autojump_clock: MockClock) -> None:
     harness = ProberHarness(*(tcp_monitor(n, timeout_s=60) for n in range(1, 4)))
     prober = Prober(

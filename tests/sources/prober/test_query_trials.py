@@ -11,6 +11,8 @@ from tests.sources.prober.guarded_sim import result_of
 from tests.sources.prober.hosting_sim import HTTPS
 from tests.sources.prober.schedule_sim import ScheduleSim, monitor_list
 
+pytestmark = pytest.mark.slow
+
 A, B = "192.0.2.1", "192.0.2.2"
 HANG = "hang"
 
@@ -77,7 +79,6 @@ def refusing(websites):
     return dict.fromkeys(websites, 403)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("when", ["start", "later", "before a restart"])
 @pytest.mark.parametrize("strict", range(6))
 def test_neighbours_of_a_strict_website_lose_the_query_at_most_once(strict, when):
@@ -136,7 +137,6 @@ def test_broken_neighbour_does_not_keep_a_refused_website_from_its_next_trial(st
     assert (name(1), A) in sim.run(REFUSAL_GAP_S + 60).queried
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("when", ["start", "later"])
 @pytest.mark.parametrize("pattern", ["192.0.2.{}", "2001:db8::{}"])
 @pytest.mark.parametrize("count", [5, 12])

@@ -9,6 +9,8 @@ from tests.sources.prober.guarded_sim import HANG, GuardedSim
 from tests.sources.prober.hosting_sim import TURN_S, A, Application, HostingSim
 from tests.sources.prober.schedule_sim import monitor_list
 
+pytestmark = pytest.mark.slow
+
 
 def restarted(options_path: str = "", **settings: object) -> HostingSim:
     sim = HostingSim(options_path, name_count=100, **settings).started()
@@ -134,7 +136,6 @@ def test_marks_survive_a_new_monitor_list() -> None:
     assert sim.run(2).reported(sim.pages[5:]) == {UP}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("startup_s", [0, 8])
 def test_three_agents_restore_a_slow_dual_stack_server_within_nine_seconds(startup_s: int) -> None:
     # Each agent has a queue for each address, and all six share the application.

@@ -18,6 +18,8 @@ from tests.sources.prober.guarded_sim import result_of
 from tests.sources.prober.hosting_sim import HTTPS, A, B
 from tests.sources.prober.schedule_sim import ScheduleSim, monitor_list
 
+pytestmark = pytest.mark.slow
+
 HANG = "hang"
 MAINTENANCE = "a page of the same host"
 NO_BURST = "503 within a second of the redirect"
@@ -133,7 +135,6 @@ def test_www_that_is_hosted_elsewhere_never_fails_the_check(response):
     assert len(sim.www_times) <= 5
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("response", [404, HANG])
 @pytest.mark.parametrize("name_count", [5, 30])
 def test_address_gets_one_refusal_a_minute_and_few_extra_requests(name_count, response):
@@ -145,7 +146,6 @@ def test_address_gets_one_refusal_a_minute_and_few_extra_requests(name_count, re
     assert len(sim.request_times) <= len(without_trials.request_times) + 2 * len(sim.www_times)
 
 
-@pytest.mark.slow
 def test_trial_is_repeated_at_least_every_hour():
     sim = RedirectSim(404).run(12_000)
     assert 3600 <= max(gaps(sim.www_times)) <= 3620
@@ -200,7 +200,6 @@ def test_short_ban_does_not_end_a_failure_behind_the_redirect(status):
     assert sim.run(100, 502).ever_voted() == {DOWN}
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("refusal", "has_followed"), [(400, False), (403, False), (405, False), (405, True)]
 )

@@ -208,6 +208,7 @@ def limit_running_server(gap_s, **settings):
     return server, sim.run(140)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure", [ERROR, HANG], ids=["error", "hang"])
 @pytest.mark.parametrize("gap_s", [0.1, 1])
 @pytest.mark.parametrize(("name_count", "interval_s"), [(5, 10.0), (60, 80.0)])

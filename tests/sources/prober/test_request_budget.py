@@ -24,6 +24,7 @@ API = AutoCheck("https", 443, 404)
 # ------------------------------------------------------------------------------------ the rate
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("failure", [502, 503, HANG])
 @pytest.mark.parametrize("name_count", [1, 8, 12, 60])
 @pytest.mark.parametrize(
@@ -109,6 +110,7 @@ STRICT_LIMITERS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name_count", [1, 12, 60])
 @pytest.mark.parametrize("new_limiter", USUAL_LIMITERS)
 def test_usual_limiter_rejects_nothing_in_a_start_and_a_failure(new_limiter, name_count):
@@ -184,6 +186,7 @@ def test_503_behind_a_redirect_is_not_taken_for_a_limiter(name_count):
     assert not sim.schedule.probes[sim.pages[0]].website.budget.limiter_status(sim.now)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name_count", [1, 10, 12])
 @pytest.mark.parametrize(("requests_per_s", "burst"), [(1, 0), (2, 0), (1, 5)])
 def test_limit_that_rejects_redirects_neither_causes_nor_prolongs_a_failure(
@@ -247,6 +250,7 @@ def test_maintenance_that_looked_like_a_limiter_does_not_block_a_failover(
     assert sim.reported(sim.other_pages) == {UP}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hosts", [[A], [A, B]], ids=["one", "both"])
 @pytest.mark.parametrize("requests_max", [50, 60])
 def test_checks_do_not_keep_a_window_of_a_minute_closed(requests_max, hosts):
@@ -400,6 +404,7 @@ def test_operator_can_have_a_lasting_403_learned():
     assert learned_sim.run(3).reported(learned_sim.pages) == {UP}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("status", [403, 429])
 @pytest.mark.parametrize("name_count", [60, 300])
 def test_sample_does_not_delay_the_check_that_ends_the_doubt(name_count, status):

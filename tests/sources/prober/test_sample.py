@@ -12,6 +12,8 @@ from dnslb.sources.prober.scheduling.websites import WebsiteMemory
 from tests.sources.prober.hosting_sim import BAD_GATEWAY, HostingSim
 from tests.sources.prober.schedule_sim import monitor_list
 
+pytestmark = pytest.mark.slow
+
 INTERVAL_S_BY_NAME_COUNT = {12: 20.0, 200: 320.0, 2000: 2560.0}
 NAME_COUNTS = [12, 200, pytest.param(2000, marks=pytest.mark.slow)]
 

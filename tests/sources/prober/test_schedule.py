@@ -667,6 +667,7 @@ def test_recheck_runs_immediately_or_after_running_check() -> None:
     assert sim.schedule.counts.recheck_count == 2
 
 
+@pytest.mark.slow
 def test_rechecks_are_limited_in_number() -> None:
     monitors = [tcp_monitor(n, interval_s=10.0) for n in range(1, 3001)]
     sim = ScheduleSim(monitor_list(*monitors), always_up)
@@ -809,6 +810,7 @@ def test_failure_suspected_by_other_agent_is_not_reported_early_again(responder:
     assert [votes for time_s, votes, _ in sim.reports if time_s > 10.5] == [bytes([DOWN])]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("monitor_count", "reports_min", "reports_max"), [(100, 40, 40), (5000, 10, 20)]
 )
@@ -998,6 +1000,7 @@ def test_recovery_of_many_unresponsive_hosts_is_detected_quickly(recovers_at: fl
     assert sim.schedule.report.votes == bytes([UP]) * 20
 
 
+@pytest.mark.slow
 def test_recovery_polling_of_unresponsive_hosts_is_capped_at_100_per_second() -> None:
     monitors = [tcp_monitor(n, interval_s=10.0) for n in range(1, 1001)]
     sim = ScheduleSim(

@@ -13,6 +13,8 @@ from dnslb.sources.prober.result import PASS_RESULT, CheckResult
 from tests.sources.prober.hosting_sim import BAD_GATEWAY, A, B, HostingSim
 from tests.sources.prober.schedule_sim import ScheduleSim
 
+pytestmark = pytest.mark.slow
+
 NOT_FOUND = CheckResult(False, Reason("status", status=404))
 
 

@@ -14,6 +14,8 @@ from dnslb.sources.prober.scheduling.websites import WebsiteMemory
 from tests.sources.prober.hosting_sim import BAD_GATEWAY, HostingSim
 from tests.sources.prober.schedule_sim import TimedResult
 
+pytestmark = pytest.mark.slow
+
 INTERVAL_S_BY_NAME_COUNT = {60: 80.0, 200: 320.0}
 MODIFIED_WALL = 1_700_000_000
 FILE_HEADERS = (
@@ -76,7 +78,6 @@ def restarted(name_count: int, application_count: int) -> MixedSim:
     return sim
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("name_count", "application_count"), MIXES)
 @pytest.mark.parametrize(
     ("moment", "outcome", "limit_s"),

@@ -116,6 +116,7 @@ def gaps(times):
     return [later - at for at, later in itertools.pairwise(times)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name_count", [1, 12, 60])
 def test_every_check_sends_the_query_and_none_is_added(name_count):
     with_query = CacheSim(name_count).run(400).kinds
@@ -128,6 +129,7 @@ def test_configured_root_path_is_sent_as_written():
     assert set(CacheSim(settings={"bypasses_caches": False}).run(60).kinds) == {"plain"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("failure", "limit_s"), [(502, 12), (503, 14), (HANG, 25)])
 @pytest.mark.parametrize("name_count", [1, 3, 12, 60])
 def test_failure_behind_a_cache_lasts_until_the_query_passes(name_count, failure, limit_s):
@@ -162,6 +164,7 @@ def test_cached_page_does_not_end_the_failure_after_a_restart():
     assert "plain" not in sim.kinds
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("response", [404, 500, HANG, CLOSED])
 def test_website_that_rejects_the_query_stays_up_and_gets_it_ever_less(response):
     sim = CacheSim(query=response, other={"query": response}).run(1100)

@@ -28,6 +28,8 @@ from tests.fake_clock import FakeClock
 from tests.sources.prober.hosting_sim import BAD_GATEWAY, A, B
 from tests.sources.prober.prober_harness import NO_RESPONSE, REFUSED_RESULT, ProberHarness
 
+pytestmark = pytest.mark.slow
+
 PORT = Monitor("tcp", A, 80, kind="port")
 
 
@@ -142,7 +144,6 @@ async def test_healthy_server_is_cleared_after_twenty_evenly_spaced_names(
     assert server.waited_s < 20 / WEBSITE_REQUESTS_PER_S
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("timeout_s", "sample_size"), [(1, 1), (10, 7), (20, 13), (600, 20)])
 async def test_sample_fits_the_request_budget_of_a_short_timeout(
     autojump_clock: MockClock, timeout_s: float, sample_size: int
@@ -152,7 +153,6 @@ async def test_sample_fits_the_request_budget_of_a_short_timeout(
     assert len(server.requested_pages) == sample_size
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("broken_count", "sample_count"), [(2, 1), (3, 2)])
 async def test_another_sample_follows_if_more_than_a_tenth_failed(
     autojump_clock: MockClock, broken_count: int, sample_count: int
@@ -207,7 +207,6 @@ async def test_stopped_server_is_cleared_at_once(autojump_clock: MockClock) -> N
     assert server.waited_s < 0.5
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("result", "problem"),
     [
@@ -301,7 +300,6 @@ async def test_clear_without_wait_returns_within_ten_seconds(
         assert reply.sentences == ("cleared",)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("timeout_s", "wait", "waited_s"), [(60.0, True, 24.0), (8.0, True, 4.0), (30.0, False, 4.0)]
 )

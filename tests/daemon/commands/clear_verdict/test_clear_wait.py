@@ -38,6 +38,7 @@ async def test_site_that_is_broken_on_one_server_fails_the_clear_and_its_rerun(
             assert "shop.example.org" in str(reply.sentences)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "policy",
     [{}, {"when_all_down": "all"}, {"when_all_down": "fallback", "fallback": ("10.0.0.9",)}],

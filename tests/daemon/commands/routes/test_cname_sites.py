@@ -38,6 +38,7 @@ def add_links(rig: DeployRig) -> None:
     }
 
 
+@pytest.mark.slow
 @each_target
 async def test_only_working_server_of_a_cname_must_not_stop_even_if_the_drain_is_repeated(
     autojump_clock: MockClock, target: str

@@ -2,6 +2,7 @@
 
 from dataclasses import replace
 
+import pytest
 import trio
 from trio.testing import MockClock
 
@@ -9,6 +10,8 @@ from dnslb.control.stop_advice import fetch_stop_advice
 from dnslb.model.balancers.loadbalancer import LoadBalancer
 from dnslb.model.dns.records import RRsetKey
 from tests.daemon.commands.deploy_rig import WEB1, WEB2, DeployRig, alias, leader, site
+
+pytestmark = pytest.mark.slow
 
 DRAINED = [f"198.51.100.{octet}" for octet in range(1, 121)]
 REMAINING = [f"203.0.113.{octet}" for octet in range(1, 4)]

@@ -15,6 +15,7 @@ from tests.daemon.commands.deploy_rig import WEB1, WEB2, leader, site
 from tests.decide.controller_sim import ControllerSim, settings
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cache_s", [0, 20])
 async def test_drain_waits_for_the_cache_and_the_ttl_within_the_default_timeout(
     autojump_clock: MockClock, cache_s: int

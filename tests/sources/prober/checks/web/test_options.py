@@ -51,6 +51,7 @@ async def test_status_may_match_any_of_several_ranges() -> None:
             ).healthy is is_healthy
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("chunks", "is_healthy"),
     [
