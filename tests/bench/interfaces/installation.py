@@ -6,7 +6,7 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from contextlib import ExitStack, closing
 from dataclasses import replace
 from ipaddress import IPv4Address
@@ -144,15 +144,15 @@ class Installation:
         command = [sys.executable, "-P", "-c", SCRIPT_BY_PROGRAM[program], *arguments]
         return subprocess.Popen(command, env=environ, cwd=self._directory, **options)
 
-    def run(self, words: Sequence[str], exit_code: int = 0) -> None:
-        """Run one of the release's programs, which must exit with ``exit_code``."""
+    def run(self, words: Sequence[str], exit_codes: Container[int] = (0,)) -> None:
+        """Run one of the release's programs, which must exit with one of ``exit_codes``."""
         with tempfile.TemporaryFile() as output:
             process = self.spawn(words, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
             try:
                 process.wait()
             finally:
                 process.kill()
-            if process.returncode != exit_code:
+            if process.returncode not in exit_codes:
                 output.seek(0)
                 text = output.read().decode()[-2000:]
                 is_unknown = re.search("unknown (command|option)", text)

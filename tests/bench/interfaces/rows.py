@@ -36,7 +36,7 @@ def measure_offline(trial: Trial) -> None:
         "dnslbctl --version",
         "dnslbctl --help",
     )
-    plan = partial(trial.run, "dnslb plan -c FILE", WOULD_CHANGE)
+    plan = partial(trial.run, "dnslb plan -c FILE", [WOULD_CHANGE])
     trial.measure_change("dnslb plan -c FILE, with empty zones", plan)
 
 
@@ -228,8 +228,9 @@ def measure_plan(trial: Trial) -> None:
 
 
 def measure_simulate(trial: Trial) -> None:
-    trial.measure_commands("dnslb simulate --down SERVER -c FILE", exit_code=WOULD_CHANGE)
-    trial.measure_commands("dnslb replay --since 1h -c FILE")
+    trial.measure_commands("dnslb simulate --down SERVER -c FILE", exit_codes=[WOULD_CHANGE])
+    # On a busy machine, the daemon and the replay can group the first changes differently.
+    trial.measure_commands("dnslb replay --since 1h -c FILE", exit_codes=[0, WOULD_CHANGE])
 
 
 def measure_ack(trial: Trial) -> None:

@@ -1,6 +1,6 @@
 """Collects the rows of one installation."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import contextmanager
 
 from tests.bench.interfaces.installation import Installation, Unsupported
@@ -52,12 +52,12 @@ class Trial:
                 costs.append(self.meter.measure(query, settles=False))
             self.record(row, min(costs, key=lambda cost: cost.cpu_s))
 
-    def measure_commands(self, *commands: str, exit_code: int = 0) -> None:
+    def measure_commands(self, *commands: str, exit_codes: Container[int] = (0,)) -> None:
         """Measure commands that change nothing, each in a row of the same name."""
         for command in commands:
-            self.measure_query(command, lambda command=command: self.run(command, exit_code))
+            self.measure_query(command, lambda command=command: self.run(command, exit_codes))
 
-    def run(self, command: str, exit_code: int = 0) -> None:
+    def run(self, command: str, exit_codes: Container[int] = (0,)) -> None:
         """Run a command, in which NAME, SERVER, TIME, LATER and FILE stand for their values."""
         values = {
             "NAME": self.site.name(0),
@@ -68,4 +68,4 @@ class Trial:
         }
         program, *arguments = (values.get(word, word) for word in command.split())
         timeout = ["--timeout", "120"] if program == "dnslbctl" else []
-        self.site.run([program, *timeout, *arguments], exit_code)
+        self.site.run([program, *timeout, *arguments], exit_codes)
