@@ -191,7 +191,7 @@ class Operator:
 
     def remove(self) -> None:
         site = self._site
-        site.run("fra-2", f"dnslbctl drain {WWW_IPS[0]} --reason forgotten")
+        site.run("fra-2", f"dnslbctl drain {WWW_IPS[0]} --reason forgotten --yes")
         site.wait_published(WWW, *WWW_IPS[1:])
         self._run_next_block("fence reset")
         assert site.dns.markers() == []
