@@ -205,12 +205,9 @@ async def test_lexicon_example_replaces_an_address_at_powerdns(
 
 
 _TTL_LIMITATION = "lexicon keeps the TTL of an existing RRset; dnslb reports that in a notice"
-_CNAME_LIMITATION = "lexicon appends the zone to a CNAME's target; dnslb still sees the CNAME"
 LEXICON_LIMITATIONS = {
     "test_write_applies_exactly_the_plan[ttl]": _TTL_LIMITATION,
     "test_write_applies_exactly_the_plan[several]": _TTL_LIMITATION,
-    "test_read_reports_a_cname_both_as_an_alias_and_as_an_rrset": _CNAME_LIMITATION,
-    "test_cname_that_has_appeared_is_a_conflict": _CNAME_LIMITATION,
 }
 
 
