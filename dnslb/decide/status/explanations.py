@@ -120,7 +120,7 @@ def with_current_health(
     return tuple(parts)
 
 
-STORE_NEXT_STEP = "fix the storage error; dnslb resumes automatically within a minute"
+STORE_NEXT_STEP = "fix the storage error; dnslb retries every 5 s"
 """The next step for any failure to write the state store."""
 
 

@@ -75,7 +75,7 @@ def test_full_disk_blocks_writes_without_a_crash_until_space_is_available() -> N
     assert sim.dns(WWW) == (A, B)
     assert "state-store" in sim.alert_kinds()
     sim.commit_errors.clear()
-    sim.wait(60)
+    sim.wait(5)
     assert sim.dns(WWW) == (B,)
     assert "state-store" not in sim.alert_kinds()
 
@@ -100,7 +100,7 @@ def test_commit_failure_under_an_old_lease_raises_no_alert_and_blocks_nothing() 
     sim.wait(5)
     sim.commit_errors.extend(["Another leader decided otherwise"] * 6)
     sim.vote_all({A: "down"})
-    sim.wait(40)
+    sim.wait(18)  # The sixth attempt is after 17 s.
     assert "state-store" in sim.alert_kinds()
     sim.holds_commits = True
     assert not sim.commit_errors
