@@ -7,6 +7,7 @@ closed, and have a summary (``00000006.summary``). All I/O is blocking, and disk
 
 import errno
 import gzip
+import logging
 import os
 import re
 import shutil
@@ -21,6 +22,8 @@ from pathlib import Path
 from dnslb.journal.codec.line_format import CorruptLine
 from dnslb.net.system.atomic_files import replace_file
 from dnslb.net.system.file_io_timeouts import sync_directory
+
+log = logging.getLogger(__name__)
 
 DIRECTORY = "journal"
 _NAME = re.compile(r"(\d{8})\.jsonl(\.gz)?")
@@ -127,13 +130,10 @@ class JournalFileWriter:
             # Remove the uncompressed original if it was left behind after compression.
             gzip_path.with_suffix("").unlink(missing_ok=True)
         older_files = list_journal_files(self._directory)
-        newest_number = file_number(older_files[-1]) if older_files else 0
-        if older_files and is_closed(older_files[-1]):
-            # The newest file was deleted. Leave its number unused, so that readers see the gap.
-            newest_number += 1
-        path = self._directory / f"{newest_number + 1:08}.jsonl"
-        os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, 0o600))
-        sync_directory(self._directory)
+        if older_files and not is_closed(older_files[-1]) and not older_files[-1].stat().st_size:
+            path = older_files.pop()  # Its header could not be written, for example on a full disk.
+        else:
+            path = self._create_file_after(older_files)
         with self._lock:
             self._current_path = path
             self._write_queue.clear()
@@ -141,6 +141,16 @@ class JournalFileWriter:
             if not is_closed(older_file):
                 _compress_file(older_file)
         self._prune_old_files(now_wall)
+
+    def _create_file_after(self, older_files: list[Path]) -> Path:
+        newest_number = file_number(older_files[-1]) if older_files else 0
+        if older_files and is_closed(older_files[-1]):
+            # The newest file was deleted. Leave its number unused, so that readers see the gap.
+            newest_number += 1
+        path = self._directory / f"{newest_number + 1:08}.jsonl"
+        os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_CLOEXEC, 0o600))
+        sync_directory(self._directory)
+        return path
 
     def enqueue(self, data: bytes) -> None:
         """Queue data for `flush` without blocking."""
@@ -169,7 +179,7 @@ class JournalFileWriter:
         # A file may have been deleted without its summary, for example by the operator.
         for orphan in {*self._directory.glob("*.summary")} - {*map(summary_path, files)}:
             orphan.unlink(missing_ok=True)
-        sizes = {path: file_stats[path].st_size + _summary_bytes(path) for path in files}
+        sizes = {path: _stored_bytes(path) for path in files}
         total_bytes = sum(sizes.values())
         fs_stats = os.statvfs(self._directory)
         bytes_max = min(self._bytes_max, DISK_SHARE_MAX * fs_stats.f_blocks * fs_stats.f_frsize)
@@ -184,34 +194,37 @@ class JournalFileWriter:
     def _free_disk_space(self) -> None:
         """Delete the oldest files until enough disk space is free, or raise `OSError`.
 
-        The state file may be on the same disk, and DNS updates stop if it cannot be written.
+        The state file may be on the same disk, and DNS updates stop if it cannot be written. If
+        another program has filled the disk so far that no deletion can help, all files are kept.
         """
-        while not self._has_disk_space():
+        while (missing_bytes := self._missing_free_bytes()) > 0:
             older_files = list_journal_files(self._directory)[:-1]
-            if not older_files:
+            if sum(map(_stored_bytes, older_files)) < missing_bytes:
                 message = (
                     "the disk is almost full, and dnslb reserves the remaining space for saving "
                     "its state"
                 )
                 raise OSError(errno.ENOSPC, message)
             self._delete_file(older_files[0])
+            log.warning("deleted %s, because the disk is almost full", older_files[0])
 
     def _delete_file(self, path: Path) -> None:
         self._before_delete(path)
         summary_path(path).unlink(missing_ok=True)
         path.unlink()
 
-    def _has_disk_space(self) -> bool:
+    def _missing_free_bytes(self) -> float:
         fs_stats = os.statvfs(self._directory)
         free_bytes_min = min(FREE_BYTES_MIN, FREE_SHARE_MIN * fs_stats.f_blocks * fs_stats.f_frsize)
-        return fs_stats.f_bavail * fs_stats.f_frsize >= free_bytes_min
+        return free_bytes_min - fs_stats.f_bavail * fs_stats.f_frsize
 
 
-def _summary_bytes(path: Path) -> int:
-    try:
-        return summary_path(path).stat().st_size
-    except FileNotFoundError:
-        return 0
+def _stored_bytes(path: Path) -> int:
+    """Return the size of a journal file together with its summary."""
+    size_bytes = path.stat().st_size
+    with suppress(FileNotFoundError):
+        size_bytes += summary_path(path).stat().st_size
+    return size_bytes
 
 
 def _compress_file(path: Path) -> None:

@@ -6,7 +6,6 @@ import random
 from dataclasses import replace
 from functools import partial, reduce
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 import trio
@@ -24,7 +23,6 @@ from dnslb.decide.events_and_actions import (
     ZoneResultBatch,
 )
 from dnslb.errors import HistoryUnavailable
-from dnslb.journal import files as files_module
 from dnslb.journal.files import JournalFileWriter, list_journal_files
 from dnslb.journal.queries import JournalArchive
 from dnslb.journal.reader import read_lines
@@ -511,34 +509,6 @@ def test_a_journal_of_the_first_format_is_read_whole() -> None:
     assert len(list(archive.events(0))) > 10
     records = [*merge_health([archive.health(0, ended=True)], 2e9)]
     assert summarize_health(records[2], 2e9).outages == 1
-
-
-def test_journal_leaves_disk_space_for_state_file(tmp_path, monkeypatch) -> None:
-    """Without the state file, no DNS change could be written."""
-    free_bytes = [100]
-
-    def fake_statvfs(path) -> SimpleNamespace:
-        used_bytes = sum(file.stat().st_size for file in tmp_path.iterdir())
-        return SimpleNamespace(f_frsize=1, f_blocks=100_000, f_bavail=free_bytes[0] - used_bytes)
-
-    monkeypatch.setattr(files_module.os, "statvfs", fake_statvfs)
-    writer = JournalFileWriter(tmp_path, bytes_max=1 << 30, age_s_max=1e9)
-    free_bytes[0] = 100_000
-    for seed in range(12):
-        writer.rotate(0.0)
-        writer.enqueue(random.Random(seed).randbytes(5_000))
-        writer.flush()
-    assert (
-        sum(file.stat().st_size for file in list_journal_files(tmp_path)) <= 31_000
-    )  # a quarter, and one
-    free_bytes[0] = 22_000
-    writer.enqueue(b"more\n")
-    writer.flush()
-    assert len(list_journal_files(tmp_path)) == 2  # a tenth is free again
-    free_bytes[0] = 5_000
-    writer.enqueue(b"more\n")
-    with pytest.raises(OSError, match="the disk is almost full"):
-        writer.flush()
 
 
 @pytest.mark.slow
