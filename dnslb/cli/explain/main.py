@@ -1,5 +1,6 @@
 """``dnslb explain``: prints the runbook of an alert, or the meaning of a setting."""
 
+import re
 from collections.abc import Sequence
 
 from dnslb.api.text import join_limited
@@ -13,19 +14,21 @@ from dnslb.errors import DnslbError
 from dnslb.model.typo_hints import typo_hint
 
 _NAME_LENGTH_MAX = 80
+_QUOTED_NAME_RE = re.compile(r'\."[^"]*"')
+"""The DNS name in a key's path, as in ``lb."www.example.org".ttl``."""
 
 
 def run(argv: Sequence[str]) -> int:
     """Print every topic with the name or title in ``argv``. Raises `DnslbError` if none has it."""
     # Accept a name as it is displayed, such as [raft-slow], [notify] or --owner-id.
-    name = " ".join(argv).strip("[] ").lstrip("-").lower()
+    name = _QUOTED_NAME_RE.sub("", " ".join(argv)).strip("[] ").lstrip("-").lower()
     if not name:
         raise DnslbError(
             "specify an alert's kind, such as all-down, or a setting, such as ttl\n"
             f"usage: {EXPLAIN_PAGE.usage}"
         )
     topics = all_topics()
-    matches = [topic for topic in topics if name in topic.names]
+    matches = [topic for topic in topics if _hyphenated(name) in map(_hyphenated, topic.names)]
     if not matches:
         raise DnslbError(_describe_unknown(name, topics))
     manual_dir = str(help_lookup.find_manual() or "docs")
@@ -35,6 +38,10 @@ def run(argv: Sequence[str]) -> int:
 
 def all_topics() -> list[Topic]:
     return [*alert_topics(), *setting_topics()]
+
+
+def _hyphenated(name: str) -> str:
+    return name.replace("_", "-").replace(" ", "-")
 
 
 def _describe_unknown(name: str, topics: Sequence[Topic]) -> str:

@@ -73,6 +73,10 @@ def test_kind_of_a_shared_runbook_has_its_own_and_the_shared_steps(
         ("OWNER_ID", "owner-id"),
         ("--instance-id", "instance-identifier"),
         ("[guard]", "guard"),
+        ("all_down", "all-down"),
+        ("unstable-leadership", "raft-slow"),
+        ('lb."www.example.org".ttl', "lb.ttl"),
+        ('[lb."www.example.org"]', "lb"),
     ],
 )
 def test_name_may_be_typed_as_it_is_displayed(
