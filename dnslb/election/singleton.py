@@ -570,8 +570,11 @@ class SingletonElector:
             try:
                 run_start = await self._store.begin_run(secrets.token_hex(6))
             except StoreError as error:
-                message = f"dnslb cannot store its start, so it does not update DNS. {error}"
-                advice = "free disk space, or repair the disk; dnslb retries every second"
+                message = f"dnslb cannot save its state, so it does not update DNS. {error}"
+                advice = (
+                    "free disk space, or repair the disk; dnslb retries every second, so do not "
+                    "restart it"
+                )
                 self._alerts.put("critical", Kind.STATE_DIRECTORY, _START_SUBJECT, message, advice)
                 await trio.sleep(_START_RETRY_S)
             else:

@@ -96,10 +96,11 @@ def _make_directory(directory: Path, mode: int) -> None:
 
 
 def _unusable_error(path: Path, error: OSError) -> StoreError:
+    is_denied = isinstance(error, PermissionError)
+    advice = "Make the user that runs dnslb its owner" if is_denied else "Correct that"
     return StoreError(
-        f"The state directory {path} cannot be used: {error.strerror}. Make the user that runs "
-        "dnslb its owner, or choose another directory with --state-dir (with Raft: "
-        "--raft-dir)."
+        f"The state directory {path} cannot be used: {error.strerror}. {advice}, or choose another "
+        "directory with --state-dir (with Raft: --raft-dir)."
     )
 
 

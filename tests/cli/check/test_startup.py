@@ -54,6 +54,22 @@ def test_uncreatable_state_directory_is_an_error(
     assert get_errors("-state-dir", str(tmp_path / "a/b/c")) == []
 
 
+@pytest.mark.parametrize(
+    ("mount_flags", "expected"),
+    [
+        (0, "Permission denied. Make the user that runs dnslb its owner, or"),
+        (os.ST_RDONLY, "Read-only file system. Correct that, or"),
+    ],
+)
+def test_unwritable_state_directory_is_reported_with_its_cause(
+    get_errors: GetErrors, monkeypatch: pytest.MonkeyPatch, mount_flags: int, expected: str
+) -> None:
+    disk = os.statvfs_result((4096, 4096, 1000, 500, 500, 100, 50, 50, mount_flags, 255))
+    monkeypatch.setattr(os, "statvfs", lambda path: disk)
+    monkeypatch.setattr(os, "access", lambda path, mode: not mode & os.W_OK)
+    assert any(expected in error for error in get_errors())
+
+
 def fill_disk(monkeypatch: pytest.MonkeyPatch, *, blocks_for_root: int = 0) -> None:
     full_disk = os.statvfs_result((4096, 4096, 100_000, blocks_for_root, 0, 100, 50, 50, 0, 255))
     monkeypatch.setattr(os, "statvfs", lambda path: full_disk)
