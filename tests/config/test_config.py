@@ -551,11 +551,18 @@ class TestFile:
         assert problem.endswith("run: dnslb config convert dnslb.yaml")
 
     def test_huge_number_is_not_echoed_in_the_error(self, loader: ConfigLoader) -> None:
-        huge_number = "0x" + "f" * 5000
+        huge_number = "0x" + "f" * 1000
         problems = loader.problems(f"port = {huge_number}\nreport-max-age = {huge_number}\n")
         assert [problem.rpartition(", ")[2] for problem in problems] == [
             "found a number that is too large"
         ] * 2
+
+    @pytest.mark.parametrize("number", ["0x" + "f" * 5000, "0o" + "7_" * 5000, "0b" + "1" * 20_000])
+    def test_number_that_python_cannot_print_is_an_error_anywhere(
+        self, loader: ConfigLoader, number: str
+    ) -> None:
+        problems = loader.problems(f'[lb."www.example.org"]\nendpoints = [{number}1]\n')
+        assert problems == ["dnslb.toml:2: a number has more than 1000 digits"]
 
     def test_key_in_the_wrong_table_gets_advice_where_it_belongs(
         self, loader: ConfigLoader

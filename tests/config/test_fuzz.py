@@ -69,7 +69,7 @@ TOML_SCALARS = st.one_of(
     st.integers(-(2**70), 2**70).map(str),
     st.floats().map(lambda f: f"{f:.3f}"),
     st.sampled_from(["true", "false", "2020-01-01", "07:32:00", "1979-05-27T07:32:00Z", "nan"]),
-    st.just("0x" + "f" * 5000),
+    st.sampled_from(["0x" + "f" * 1000, "0x" + "f" * 5000]),
 )
 TOML_KEYS = st.one_of(
     st.sampled_from(

@@ -16,7 +16,16 @@ KEY_PARTS_MAX = 16
 """The most parts of a dotted key. `tomllib` needs time and memory that are quadratic in them."""
 CONTAINERS_MAX = 200_000
 """The most tables and lists: ten for each of 20,000 names. `tomllib` needs 1 kB for each."""
+DIGITS_MAX = 1000
+"""The most digits after 0x, 0o or 0b. `tomllib` accepts numbers there that Python cannot print."""
+_OVERLONG_NUMBER_RE = re.compile(rf"0(?<!\w0)[xob](?:_?[0-9a-fA-F]){{{DIGITS_MAX + 1}}}")
 _OVERLONG_KEY_RE = re.compile(r"\.[^.\n\[\]{},=]*+" * KEY_PARTS_MAX)
+_MESSAGE_BY_OVERLONG_RE = {
+    _OVERLONG_KEY_RE: (
+        f"a key or unquoted value has more than {KEY_PARTS_MAX} parts separated by dots"
+    ),
+    _OVERLONG_NUMBER_RE: f"a number has more than {DIGITS_MAX} digits",
+}
 _WORD_START_RE = re.compile(r"(?<![^\s=,\[{])[^\s=,\[{]*+\Z")
 _WORD_RE = re.compile(r"[^\s,\]}]*+")
 _BOOLEAN_WORDS = ("true", "false", "yes", "no", "on", "off")
@@ -84,10 +93,10 @@ def _size_problem(name: str, text: str, budget: SizeBudget) -> Problem | None:
     if budget.byte_count > FILE_BYTES_MAX:
         return Problem(name, f"{subject}is larger than {FILE_BYTES_MAX // 1024 // 1024} MiB")
     structure = _STRING_OR_COMMENT_RE.sub(lambda m: "\n" * m[0].count("\n"), _mask_escapes(text))
-    if match := _OVERLONG_KEY_RE.search(structure):
-        line_number = structure.count("\n", 0, match.start()) + 1
-        message = f"a key or unquoted value has more than {KEY_PARTS_MAX} parts separated by dots"
-        return Problem(f"{name}:{line_number}", message)
+    for pattern, message in _MESSAGE_BY_OVERLONG_RE.items():
+        if match := pattern.search(structure):
+            line_number = structure.count("\n", 0, match.start()) + 1
+            return Problem(f"{name}:{line_number}", message)
     budget.container_count += sum(map(structure.count, "[{."))
     if budget.container_count > CONTAINERS_MAX:
         message = f"has more than {CONTAINERS_MAX} tables and lists (a dot in a key opens a table)"
