@@ -38,7 +38,7 @@ SCENARIO = Scenario(
 )
 """Two outages that overlap, with a failed delivery and a restart."""
 CALM_SCENARIO = replace(SCENARIO, steps=tuple(s for s in SCENARIO.steps if s.how != "error"))
-_FLAP = (Step("fail", 1, how="refused", wait=45), Step("recover", 1, wait=45))
+_FLAP = (Step("fail", 1, how="refused", wait=45), Step("recover", 1, wait=20))
 FLAPPING_SCENARIO = Scenario(
     1,
     (Name("www", (1,)),),
@@ -53,6 +53,18 @@ FLAPPING_SCENARIO = Scenario(
     awaits_resolution=True,
 )
 """An outage that returns, outlasts a restart, and whose health then becomes unknown."""
+RELAPSING_SCENARIO = Scenario(
+    1,
+    (Name("www", (1,)),),
+    (
+        Step("start"),
+        Step("fail", 1, how="refused", wait=45),
+        Step("recover", 1, wait=45),
+        Step("fail", 1, how="refused", wait=40),
+    ),
+    awaits_resolution=True,
+)
+"""An outage that returns after a stable recovery, and so gets a second page."""
 WORSENING_SCENARIO = Scenario(
     1,
     (Name("www", (1, 2)),),
@@ -224,11 +236,15 @@ CALM_MUTATIONS = {
 }
 FLAPPING_MUTATIONS = {
     "unknown health resolves": _UNKNOWN_RESOLVES,
+    "a short recovery counts as stable": Mutation(
+        "dnslb.incidents.relapses.STABLE_S", 0.0, "paged again"
+    ),
     "a return is not counted": Mutation(f"{_RECOVERY}.DOUBLINGS_MAX", 0, "had 1 returns"),
     "a restart forgets the returns": Mutation(
         f"{_RECOVERY}.RecoveryTimers.restore", _restore_without_returns, "had 1 returns"
     ),
 }
+_PROMPT_RELAPSE = Mutation("dnslb.incidents.relapses.ALONE_S", 0.0, "paged again")
 WORSENING_MUTATIONS = {
     "an impact on clients is not sent": Mutation(
         f"{_LOG}._update_group", _update_group_with(affects_clients=True), "has not said so"
@@ -287,6 +303,7 @@ if __name__ == "__main__":
         count_undetected(SCENARIO, MUTATIONS)
         + count_undetected(CALM_SCENARIO, CALM_MUTATIONS)
         + count_undetected(FLAPPING_SCENARIO, FLAPPING_MUTATIONS)
+        + count_undetected(RELAPSING_SCENARIO, {"a relapse pages at once": _PROMPT_RELAPSE})
         + count_undetected(WORSENING_SCENARIO, WORSENING_MUTATIONS)
         + count_undetected(ESCALATING_SCENARIO, ESCALATING_MUTATIONS)
         + count_undetected(BAD_DEPLOY_SCENARIO, BAD_DEPLOY_MUTATIONS)

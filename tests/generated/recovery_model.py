@@ -15,7 +15,7 @@ from tests.generated.ground_truth import LONG_AGO, NEVER, Balancer, ProviderFaul
 from tests.generated.oracle import Oracle, Violation
 from tests.generated.scenario import Provider
 
-RESOLVE_S, DOUBLINGS_MAX, RETURN_WINDOW_S, ALONE_S = 60, 3, 600, 20
+RESOLVE_S, DOUBLINGS_MAX, RETURN_WINDOW_S, ALONE_S, STABLE_S = 60, 3, 600, 20, 30
 """The limits in the manual."""
 SAMPLE_S = 3
 """How long a state must last for the incidents to have seen it."""
@@ -52,6 +52,9 @@ class RecoveryModel:
         self._slack_s = slack_s
         self._paged_names: dict[str, _PagedName] = {}
         self._may_be_up_at: dict[str, float] = {}
+        self._may_be_up_since: dict[str, float] = {}
+        """When each name's latest possible recovery began."""
+        self._updated_at = LONG_AGO
         self._impaired_names: set[str] = set()
         self.impaired_at_by_name: dict[str, float] = {}
         """When dnslb may last have seen a failed or drained address in each name."""
@@ -80,7 +83,10 @@ class RecoveryModel:
         self.unsettled_at = max(was_unsettled_at, *times)
         for fqdn in {*self._truth.balancers_by_name, *self._paged_names}:
             if self._may_be_up(fqdn):
+                if self._may_be_up_at.get(fqdn) != self._updated_at:
+                    self._may_be_up_since[fqdn] = now
                 self._may_be_up_at[fqdn] = now
+        self._updated_at = now
         self._update_impaired_names()
         for fqdn, name in self._paged_names.items():
             # The next leader knows the returns only of the alerts that were stored.
@@ -135,7 +141,10 @@ class RecoveryModel:
             name.has_recovered = False
 
     def may_fail_alone(self, fqdn: str, paged_at: float) -> bool:
-        """Return whether a name of a page may have recovered, and failed without most others."""
+        """Return whether a name of a page may have recovered, and failed again without flapping.
+
+        That is a failure without most other names, or the first after a stable recovery.
+        """
         recovered = {
             name
             for name, up_at in self._may_be_up_at.items()
@@ -143,7 +152,15 @@ class RecoveryModel:
         }
         down_s = self._truth.now() - self._may_be_up_at.get(fqdn, LONG_AGO)
         up_count = sum(not self.is_certainly_down(name) for name in recovered - {fqdn})
-        return fqdn in recovered and down_s >= ALONE_S - self._slack_s and up_count >= 2
+        if fqdn not in recovered or down_s < ALONE_S - self._slack_s:
+            return False
+        return up_count >= 2 or self._may_have_been_stable(fqdn, paged_at)
+
+    def _may_have_been_stable(self, fqdn: str, paged_at: float) -> bool:
+        """Return whether a name's first recovery since its page may have lasted `STABLE_S`."""
+        up_s = self._may_be_up_at[fqdn] - max(self._may_be_up_since[fqdn], paged_at)
+        name = self._paged_names.get(fqdn)
+        return up_s >= STABLE_S - self._slack_s and (name is None or name.returns <= 1)
 
     def _may_be_up(self, fqdn: str) -> bool:
         """Return whether dnslb may see a name as healthy, or as removed."""
