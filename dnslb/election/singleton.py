@@ -562,7 +562,7 @@ class SingletonElector:
     async def _record_start(self) -> StartupState:
         """Store the start, with an alert for as long as that fails.
 
-        Exiting would page nobody. The first write after an upgrade needs space for the rollback
+        An exit would send no page. The first write after an upgrade needs space for the rollback
         copy, so it can fail on a disk on which the previous release worked.
         """
         await self._store.read()  # No retry repairs a corrupt state.
