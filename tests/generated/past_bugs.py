@@ -1182,4 +1182,13 @@ REGRESSION_SCENARIOS = {
         (Step("start", wait=45), disturb("reports", 2.1), Step("fail", 1, how="timeout", wait=120)),
         agents=2,
     ),
+    "restarts interrupt the first checks of an unreachable server": Scenario(
+        9778029,
+        www_names(1, 4, check="bare-path", existing="other"),
+        (
+            Step("fail", 4, how="timeout", wait=0),
+            Step("start", wait=25),
+            *(Step("stop", how="term", wait=0), Step("start", wait=25)) * 4,
+        ),
+    ),
 }
