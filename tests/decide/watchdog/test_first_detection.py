@@ -41,6 +41,16 @@ def report_without_https(sim, seconds, http_vote=UNKNOWN, http_reason=None) -> N
         sim.wait(1, keep_fresh=False)
 
 
+def report_unanswered_pages(sim, seconds) -> None:
+    """Report every second that all checks pass, except B's page checks, which have yet to end."""
+    monitors = sim.status.monitors
+    votes = bytes(UNKNOWN if m.host == B and m.protocol != "tcp" else UP for m in monitors.monitors)
+    for _ in range(seconds):
+        for agent in sim.settings.agents:
+            sim.feed(ReportArrived(Report(agent, monitors, votes, sim.now.mono, sim.now.wall)))
+        sim.wait(1, keep_fresh=False)
+
+
 def critical_alerts(sim):
     return [alert for alert in sim.status.attention if alert.severity == "critical"]
 
@@ -79,6 +89,18 @@ def test_detection_without_results_pages_after_two_minutes():
     report_without_https(sim, 4)
     (alert,) = critical_alerts(sim)
     assert (alert.kind, "are down" in alert.sentence) == ("failover-blocked", False)
+
+
+@pytest.mark.slow
+def test_restarts_that_keep_interrupting_detection_page_although_one_server_is_up():
+    sim = first_start()
+    for _ in range(4):
+        report_unanswered_pages(sim, 27)
+        assert not critical_alerts(sim)
+        sim = ControllerSim(sim.settings, records=sim.records, state=sim.state, now=sim.now).start()
+    report_unanswered_pages(sim, 20)
+    (alert,) = critical_alerts(sim)
+    assert alert.sentence.startswith(f"{WWW} cannot fail over, and a failure of {B} would go")
 
 
 @pytest.mark.slow
